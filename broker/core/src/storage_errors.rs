@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_managed_ledger::{
     DeleteError, LengthLimit, LoadError, ProducerError, PublishError, ReadError, SettleError,
-    SplitError, TierError,
+    SplitError, StateError, TierError,
 };
 use geminga_proto::reason::Reason;
 
@@ -148,6 +148,17 @@ pub(crate) fn of_settle(error: &SettleError) -> Refusal {
         SettleError::Busy | SettleError::Outdated { .. } => refuse(Reason::Busy),
         SettleError::Fenced => refuse(Reason::SegmentFenced),
         SettleError::Closed => loading(error),
+        SettleError::Standby => refuse(Reason::Standby),
+    }
+}
+
+pub(crate) fn of_state(error: &StateError) -> Refusal {
+    let refuse = |reason| Refusal::new(reason, error.to_string());
+    match error {
+        StateError::Outdated(_) | StateError::Ahead { .. } => refuse(Reason::MirrorNotReady),
+        StateError::Unreadable(_) => refuse(Reason::NewerVersion),
+        StateError::Unavailable(_) => loading(error),
+        StateError::Fenced => refuse(Reason::SegmentFenced),
     }
 }
 

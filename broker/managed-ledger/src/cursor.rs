@@ -187,6 +187,16 @@ impl Cursor {
         self.note_commit(kept.as_ref());
     }
 
+    /// Drops the parts that refer to this cluster's owners, consumers and coordinators (SB5).
+    pub(crate) fn forget_cluster(&mut self) {
+        (self.idle, self.delivered) = (None, None);
+        self.pending_acks.clear();
+        self.redelivery.forget_consumers();
+        if let Some(commit) = &mut self.commit {
+            commit.fence = 0;
+        }
+    }
+
     /// An entry of the log was lost; see [`RedeliveryState::skip_numbers`].
     pub(crate) fn skip_numbers(&mut self) {
         self.redelivery.skip_numbers();

@@ -8,8 +8,8 @@ use geminga_proto::{
     ids::{Offset, SubscriptionId},
     offset_set::OffsetSet,
     storage::v1::{
-        Birth, CursorLogEntry, CursorRecord, DedupSnapshot, Removed, SnapshotBegin, SnapshotEnd,
-        cursor_record::Record,
+        Birth, Copied, CursorLogEntry, CursorRecord, DedupSnapshot, Removed, SnapshotBegin,
+        SnapshotEnd, cursor_record::Record,
     },
 };
 use prost::Message;
@@ -33,6 +33,8 @@ pub(crate) struct LogState {
     pub(crate) recalled: OffsetSet,
     pub(crate) due_blocks: BTreeMap<u64, DueBlock>,
     pub(crate) dedup: DedupSnapshot,
+    /// Only on standby (SB5).
+    pub(crate) copied: Option<Copied>,
     /// Entries lost to damage since the last complete snapshot.
     pub(crate) lost: u64,
 }
@@ -98,7 +100,8 @@ pub(crate) fn snapshot_entries(
 ) -> impl Iterator<Item = Bytes> + Send + Sync {
     let end = Record::End(SnapshotEnd { snapshot: id, subscriptions: state.cursors.len() as u32 });
     let recalled = recalls::records(&state.recalled).map(Record::Recalled);
-    let rest: Vec<Record> = recalled.chain(dedup_parts(&state.dedup).map(Record::Dedup)).collect();
+    let dedup = dedup_parts(&state.dedup).map(Record::Dedup);
+    let rest: Vec<Record> = recalled.chain(dedup).chain(state.copied.map(Record::Copied)).collect();
     let cursors = state.cursors.into_iter().flat_map(|(id, cursor)| cursor.encode(id));
     let begin = Record::Begin(SnapshotBegin { snapshot: id });
     let blocks = due_blocks::records(state.due_blocks).map(Record::DueBlocks);
@@ -194,6 +197,7 @@ impl Fold {
             Record::Removed(Removed { subscription }) => {
                 drop(target.cursors.remove(&SubscriptionId(subscription)))
             }
+            Record::Copied(copied) => target.copied = Some(copied),
             Record::Recalled(record) => recalls::apply(&mut target.recalled, &record),
             Record::DueBlocks(record) => due_blocks::apply(&mut target.due_blocks, &record),
             Record::Dedup(dedup) => match &mut self.staged {

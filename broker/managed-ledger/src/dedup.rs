@@ -22,6 +22,7 @@ pub(crate) use sessions::{SESSION_PREFIX, new_session};
 pub(crate) use wrapping::wraps;
 
 mod access;
+mod merge;
 mod sessions;
 mod wrapping;
 

@@ -310,6 +310,43 @@ pub enum SettleError {
     /// The segment is closing.
     #[error("the segment is closing")]
     Closed,
+    /// Nothing was changed (SB5).
+    #[error(
+        "the namespace is on standby, so only its mirror moves cursors: use the writable cluster"
+    )]
+    Standby,
+}
+
+/// Why a segment's state was not exported, or not stored at its copy (SB5, SB6).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StateError {
+    /// The caller's round is over.
+    #[error("the copied cursors are outdated: {0}")]
+    Outdated(String),
+    #[error("the copied cursors need the log up to offset {needed}, and its copy ends at {end}")]
+    Ahead { end: Offset, needed: Offset },
+    #[error("the copied state cannot be read: {0}; upgrade this cluster to its source's version")]
+    Unreadable(String),
+    /// Call again after a pause.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("the segment is no longer served here")]
+    Fenced,
+}
+
+impl From<LoadError> for StateError {
+    fn from(error: LoadError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<SettleError> for StateError {
+    fn from(error: SettleError) -> Self {
+        match error {
+            SettleError::Fenced => Self::Fenced,
+            other => Self::Unavailable(other.to_string()),
+        }
+    }
 }
 
 /// The reason why an operation on cold storage failed.

@@ -56,6 +56,7 @@ mod time_index;
 // Header entries; backups beside cold ledgers.
 pub mod backups;
 mod birth;
+mod copied;
 mod cursor_copies;
 
 // Resources that all segments of a broker share.
@@ -83,6 +84,7 @@ mod load;
 mod factory;
 
 // Reads of other brokers' segments.
+mod closed_states;
 mod zone_reads;
 
 #[cfg(test)]
@@ -95,7 +97,7 @@ pub use cursor::{CONSUMER_BYTES_MAX, REASON_BYTES_MAX};
 pub use dedup::Access;
 pub use error::{
     AlignError, CompactedReadError, DeleteError, LoadError, ProducerError, PublishError, ReadError,
-    SettleError, SplitError, TierError,
+    SettleError, SplitError, StateError, TierError,
 };
 pub use factory::{ManagedLedgers, StoredSummary};
 pub use length::{Length, LengthBelow, LengthLimit};

@@ -49,6 +49,8 @@ pub(crate) async fn load(
     if overrun::skip_used_offsets(resources, segment, &mut taken, used).await? {
         view = view_of(&taken.list);
     }
+    let copied = state.copied.take().filter(|_| taken.list.role.is_standby).map(Box::new);
+    view.raise_log_start(Offset(copied.as_ref().map_or(0, |copied| copied.log_start)));
     // A cursor that damage reset to the beginning (C4) starts at the first retained offset.
     let first = view.first_offset_with_view();
     state.cursors.values_mut().for_each(|cursor| cursor.settle_trimmed(first));
@@ -81,6 +83,7 @@ pub(crate) async fn load(
         replayed_bytes: bytes,
         dedup_next,
         lost: state.lost,
+        copied,
         summary: taken.summary,
     };
     let ledger = segment::start(Arc::clone(resources), segment, view, state, loaded, lineage);
@@ -139,8 +142,8 @@ fn covered(ledgers: &[Listed], listed: &Listed, state: &LogState) -> bool {
 }
 
 /// The result of replaying the data log.
-struct Replayed {
-    window: Window,
+pub(crate) struct Replayed {
+    pub(crate) window: Window,
     dues: Dues,
     transactions: Transactions,
     /// Payload bytes that were replayed.
@@ -148,7 +151,7 @@ struct Replayed {
 }
 
 /// Replays every entry after the snapshot of the deduplication state into that state (DD2, TX10).
-async fn replay(
+pub(crate) async fn replay(
     resources: &Resources,
     view: &View,
     list: &List,

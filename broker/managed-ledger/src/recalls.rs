@@ -38,6 +38,10 @@ impl Recalls {
         self.0.lock().contains(offset)
     }
 
+    pub(crate) fn replace(&self, offsets: OffsetSet) {
+        *self.0.lock() = offsets;
+    }
+
     pub(crate) fn runs(&self) -> usize {
         self.0.lock().runs()
     }

@@ -51,6 +51,8 @@ pub struct Topic {
     pub is_of_queue: bool,
     /// Set while only a mirror writes it (MR1).
     pub standby: Option<Arc<Standby>>,
+    /// Set once a mirror has copied it from another Geminga cluster (SB10).
+    pub home: Option<Arc<storage::TopicHome>>,
     pub created_at_ms: u64,
     /// Its deletion has begun; clients do not find it.
     pub deleting: bool,
@@ -145,6 +147,7 @@ impl Topic {
             trims_settled: false,
             is_of_queue: false,
             standby: None,
+            home: None,
             created_at_ms: 0,
             deleting: false,
             policies: None,
@@ -335,6 +338,7 @@ impl Topic {
             trims_settled: value.trims_settled,
             is_of_queue: value.is_of_queue,
             standby: value.standby.clone().map(Arc::new),
+            home: value.home.clone().map(Arc::new),
             created_at_ms,
             deleting: value.deleting,
             policies: value.policies.map(retention::from_stored).map(Box::new),
@@ -357,6 +361,7 @@ impl Topic {
             trims_settled: self.trims_settled,
             is_of_queue: self.is_of_queue,
             standby: self.standby.as_deref().cloned(),
+            home: self.home.as_deref().cloned(),
         }
     }
 }
@@ -395,6 +400,7 @@ impl Catalog {
                 trims_settled: new.trims_settled,
                 is_of_queue: new.is_of_queue,
                 standby: new.standby.clone(),
+                home: None,
                 created_at_ms: self.clock.now().0,
                 deleting: false,
                 policies: new.policies.map(Box::new),

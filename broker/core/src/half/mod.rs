@@ -15,8 +15,10 @@ mod search;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use geminga_managed_ledger::list;
 use geminga_proto::{
     access::Principal,
+    ids::Offset,
     internal::v1::{
         HalfCall, HalfReply,
         half_call::{Accept, Call},
@@ -94,6 +96,11 @@ fn full(shared: &SharedContext, segment: &Segment) -> Option<Full> {
     Some(Full { oldest, is_pinned: open.messages * 2 <= retained })
 }
 
+/// Whether a forced promotion came after the message at this offset.
+fn precedes_cut(segment: &Segment, offset: u64) -> bool {
+    list::cuts(segment.ledger().role()).any(|cut| offset < cut.offset)
+}
+
 fn check_of(segment: &Segment) -> Result<Subscription, Refusal> {
     half::subscription(segment.id().topic)
         .ok_or_else(|| Refusal::request("this segment has no half messages"))
@@ -127,9 +134,14 @@ pub(crate) async fn serve(
         call @ (Call::Read(offset) | Call::ReadWithoutValue(offset)) => {
             reply.found = search::read(shared, segment, *offset).await?;
             reply.offset = segment.ledger().next_offset().0;
+            reply.precedes_cut = precedes_cut(segment, *offset);
             if matches!(call, Call::ReadWithoutValue(_)) {
                 reply.found.iter_mut().for_each(drop_value);
             }
+        }
+        Call::IsCut(offset) => {
+            segment.check_writable()?;
+            reply.is_cut = list::cut_at(segment.ledger().role(), Offset(*offset)).is_some();
         }
         Call::ReadPinning(_) => {
             if let Some(Full { oldest, is_pinned: true }) = full(shared, segment) {

@@ -15,7 +15,7 @@ use geminga_proto::{
     storage::v1::HalfOutcome,
 };
 
-use super::{check_of, drop_value, found, value_in};
+use super::{check_of, drop_value, found, precedes_cut, value_in};
 use crate::{
     catalog::half::CHECK_ID,
     context::SharedContext,
@@ -181,10 +181,12 @@ pub(super) async fn outcome(
     };
     let scanned = scan(segment, vec![(start, end)], STEP_MESSAGES).await?;
     let mut reply = HalfReply { next: then.or(scanned.next), ..HalfReply::default() };
-    for (_, payload) in scanned.payloads {
+    for (offset, payload) in scanned.payloads {
         let outcome: HalfOutcome = value_in(payload)?;
         if (outcome.nonce, outcome.prepared_offset) == (find.nonce, find.prepared_offset) {
             reply.outcome = Some(outcome);
+            // A standby has its cut still to come.
+            reply.precedes_cut = precedes_cut(segment, offset) || segment.is_standby();
         }
     }
     Ok(reply)

@@ -36,7 +36,7 @@ pub use self::{
 pub(crate) use self::{
     done::done,
     pull::pull,
-    recall::recall,
+    recall::{recall, topic_home},
     receive::receive,
     request::{first_reply, request},
     schedule::schedule,

@@ -2,8 +2,11 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::{Buf, BufMut};
-use geminga_proto::internal::v1::segment_request::Recall;
-use hmac::{Hmac, Mac};
+use geminga_proto::{
+    MIRRORS_SINCE, ids::TopicId, internal::v1::segment_request::Recall, key_hash::key_hash,
+    storage::v1::TopicHome,
+};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::{
@@ -30,9 +33,24 @@ pub struct RecallHandle {
     pub label: String,
 }
 
-/// Bound to the topic's id, so a handle means nothing to a later topic of the same name.
-fn mac(context: &Context, topic: &Topic, fields: &[u8]) -> Hmac<Sha256> {
-    let mut mac = context.authorizer.mac_for("recall a message");
+/// The home of a topic that was created here, for its copy in another cluster.
+pub(crate) fn topic_home(context: &Context, topic: TopicId) -> TopicHome {
+    let key = context.authorizer.mac_for("recall in a topic").chain_update(topic.0.to_be_bytes());
+    TopicHome {
+        cluster_hash: key_hash(context.catalog.cluster().id.as_bytes()),
+        recall_key: key.finalize().into_bytes().to_vec().into(),
+    }
+}
+
+/// Bound to the topic's id, so a handle means nothing to a later topic of the same name. Since [`MIRRORS_SINCE`] the key is the topic's
+/// own, which a mirror copies.
+fn mac(context: &Context, topic: &Topic, has_own_key: bool, fields: &[u8]) -> Hmac<Sha256> {
+    let mut mac = if has_own_key {
+        let home = topic.home.as_deref().cloned().unwrap_or_else(|| topic_home(context, topic.id));
+        Hmac::<Sha256>::new_from_slice(&home.recall_key).expect("any length will do")
+    } else {
+        context.authorizer.mac_for("recall a message")
+    };
     mac.update(&topic.id.0.to_be_bytes());
     mac.update(fields);
     mac
@@ -45,7 +63,8 @@ impl RecallHandle {
         bytes.put_u64(self.offset);
         bytes.put_u64(self.due_ms);
         bytes.put_slice(self.label.as_bytes());
-        let signature = mac(context, topic, &bytes).finalize().into_bytes();
+        let has_own_key = context.feature_level.get() >= MIRRORS_SINCE;
+        let signature = mac(context, topic, has_own_key, &bytes).finalize().into_bytes();
         bytes.put_slice(&signature[..SIGNATURE]);
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -56,7 +75,8 @@ impl RecallHandle {
         }
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (mut fields, signature) = bytes.split_last_chunk::<SIGNATURE>()?;
-        mac(context, topic, fields).verify_truncated_left(signature).ok()?;
+        let check = |own| mac(context, topic, own, fields).verify_truncated_left(signature);
+        check(true).or_else(|_| check(false)).ok()?;
         let segment = fields.try_get_u32().ok()?;
         let (offset, due_ms) = (fields.try_get_u64().ok()?, fields.try_get_u64().ok()?);
         Some(Self { segment, offset, due_ms, label: String::from_utf8_lossy(fields).into_owned() })

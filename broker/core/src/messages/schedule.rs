@@ -50,7 +50,7 @@ pub(crate) async fn schedule(
             batch_of(its.iter().copied(), (1, its.len() as u64))
         };
         let step = Some(Step::Admit(Batch { layout_epoch, ..part }));
-        relay::ask(shared, topic.segment(target)?, Scheduled { step }).await?;
+        relay::ask(shared, topic.segment(target)?, Scheduled { step, term: None }).await?;
     }
 
     let log = scheduled_log(topic.id);
@@ -61,7 +61,8 @@ pub(crate) async fn schedule(
         message.record = wrap_scheduled(segment_of(message), &message.record);
     }
     let kept = Batch { traceparent: whole.traceparent, ..batch_of(messages.iter(), sequences) };
-    let first = relay::ask(shared, log, Scheduled { step: Some(Step::Keep(kept)) }).await?;
+    let first =
+        relay::ask(shared, log, Scheduled { step: Some(Step::Keep(kept)), term: None }).await?;
     shared.metrics.scheduled.inc_by(messages.len() as u64);
     let handles = messages.iter().zip(first..).map(|(message, offset)| RecallHandle {
         segment: SCHEDULED_SEGMENT,

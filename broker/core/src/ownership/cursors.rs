@@ -1,7 +1,11 @@
 //! Creates a subscription's cursor on a loaded segment, when its first consumer arrives or before the segment is served (C6).
 
 use geminga_managed_ledger::{Settlement, Start as CursorStart, cursor::NO_OFFSET};
-use geminga_proto::{ids::SubscriptionId, reason::Reason, v1::SubscriptionType};
+use geminga_proto::{
+    ids::{Offset, SubscriptionId},
+    reason::Reason,
+    v1::SubscriptionType,
+};
 use geminga_runtime::boxed;
 
 use super::Segment;
@@ -124,6 +128,11 @@ async fn restore_external(segment: &Segment, id: SubscriptionId) -> Result<(), R
 /// Any error of these steps; the segment is not served then.
 pub(crate) async fn restore(catalog: &Catalog, segment: &Segment) -> Result<(), Refusal> {
     let subscriptions = catalog.all_subscriptions_of(segment.id().topic).await?;
+    // Only its mirror changes the cursors of a standby (SB5).
+    if segment.ledger().role().is_standby {
+        subscriptions.iter().for_each(|subscription| segment.name_subscription(subscription));
+        return Ok(());
+    }
     let mut unknown = segment.ledger().subscriptions();
     unknown.retain(|id| subscriptions.iter().all(|subscription| subscription.id != *id));
     for subscription in subscriptions {
@@ -131,8 +140,17 @@ pub(crate) async fn restore(catalog: &Catalog, segment: &Segment) -> Result<(), 
             State::Creating | State::Ready
                 if subscription.coverage.covers(segment.id().segment) =>
             {
-                ensure(segment, &subscription).await?;
+                let was_missing = ensure(segment, &subscription).await?;
                 if is_external(&subscription) {
+                    // Its commits were not copied. Without an offset, its consumers might begin at the end (SB5).
+                    if was_missing
+                        && subscription.state == State::Ready
+                        && segment.ledger().term().is_some()
+                    {
+                        let earliest = Settlement::Reset(Offset(0));
+                        let moved = segment.ledger().settle(subscription.id, earliest).await;
+                        moved.map_err(|error| storage_errors::of_settle(&error))?;
+                    }
                     restore_external(segment, subscription.id).await?;
                 }
             }

@@ -22,10 +22,11 @@ use crate::{
     ownership::Segment,
 };
 
-/// The producer name under which due messages enter their topic. A restore may rewind their numbers, and under the old name they
-/// would be dropped as repeats.
-pub(crate) fn producer(shared: &Context, topic: TopicId) -> String {
-    format!("scheduled.{}~{}~0", shared.catalog.cluster().generation, topic.0)
+/// The producer name under which due messages enter their topic. A restore or a forced promotion may rewind their numbers, and
+/// under the old name they would be dropped as repeats.
+pub(crate) fn producer(shared: &Context, topic: TopicId, term: Option<u64>) -> String {
+    let term = term.map(|term| format!(".{term:016x}")).unwrap_or_default();
+    format!("scheduled.{}{term}~{}~0", shared.catalog.cluster().generation, topic.0)
 }
 
 /// Returns the offset of the batch, if the step stores it.
@@ -43,7 +44,9 @@ pub(crate) async fn serve(
     let name = match step {
         Step::Admit(_) => return admit(shared, segment, batch).await.map(|()| 0),
         Step::Keep(_) => None,
-        Step::Publish(_) => Some(ProducerName::parse(&producer(shared, segment.id().topic))?),
+        Step::Publish(_) => {
+            Some(ProducerName::parse(&producer(shared, segment.id().topic, asked.term))?)
+        }
     };
     let (own, has_gaps) = (Connection::internal(&shared.config.limits), name.is_some());
     let stored = unary::store(shared, &own, segment, batch.clone(), (name, has_gaps)).await?;

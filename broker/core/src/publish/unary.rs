@@ -461,6 +461,7 @@ mod tests {
             trims_settled: false,
             is_of_queue: false,
             standby: None,
+            home: None,
             revision: Revision(1),
         }
     }

@@ -1,7 +1,9 @@
 //! Reads and appends the entries of a registry's log: at its owner, and from any broker.
 
 use bytes::Bytes;
-use geminga_managed_ledger::{ProducerOpened, PublishBatch, PublishError, ReadError, StoredBatch};
+use geminga_managed_ledger::{
+    ProducerOpened, PublishBatch, PublishError, ReadError, StoredBatch, list,
+};
 use geminga_proto::{
     ids::{Offset, SegmentId, TopicId},
     internal::v1::{
@@ -46,17 +48,17 @@ pub(crate) async fn read_here(
 ) -> Result<SchemaEntries, Refusal> {
     check_is_log(segment)?;
     let (ledger, provisional) = (segment.ledger(), !context.lease_status.confirmed());
-    let mut first = from;
+    let (mut first, cuts) = (from, list::cuts(ledger.role()).copied().collect());
     loop {
         let log_end = ledger.next_offset().0;
         if first >= log_end {
-            return Ok(SchemaEntries { first, changes: Vec::new(), log_end, provisional });
+            return Ok(SchemaEntries { first, changes: Vec::new(), log_end, provisional, cuts });
         }
         match ledger.read_as_stored(Offset(first), PART_BYTES as usize, READ_ENTRIES).await {
             Ok(batches) => {
                 let (next, changes) = changes_in(batches, first);
                 if !changes.is_empty() {
-                    return Ok(SchemaEntries { first: next, changes, log_end, provisional });
+                    return Ok(SchemaEntries { first: next, changes, log_end, provisional, cuts });
                 }
                 if next == first {
                     return Err(loading(segment.id()));
@@ -178,6 +180,9 @@ pub(super) async fn read_to_end(
 ) -> Result<bool, Refusal> {
     loop {
         let entries = ask(context, log, ReadSchemas { from: replay.next }).await?;
+        if !replay.follow_cuts(&entries.cuts) {
+            continue;
+        }
         replay.skip_to(entries.first);
         for entry in &entries.changes {
             replay.apply(decode(entry)?);

@@ -21,7 +21,7 @@ use super::{
     Registries,
     log::{self, PART_BYTES, segment_of},
     replay::Replay,
-    state::{FORMAT, State, empty_change},
+    state::{FORMAT, LOST_IDS, State, empty_change},
 };
 use crate::{
     catalog::Topic,
@@ -36,8 +36,6 @@ const WORK_MAX: Duration = Duration::from_secs(60);
 /// The time that a namespace's deletion waits for that of its log.
 const DELETE_MAX: Duration = Duration::from_secs(5);
 const LOGS_AT_ONCE: usize = 16;
-/// Messages may carry ids from entries that are lost, so new ids begin this much higher.
-const LOST_IDS: u32 = 1_000_000;
 
 /// Runs until the broker drains.
 pub(crate) async fn maintain(context: SharedContext) {
@@ -119,7 +117,9 @@ async fn trim_and_copy(
         return Ok(end);
     }
     let replay = Registries::of(context).replica(log, namespace).catch_up(context).await?.replay;
-    if replay.snapshot_at > 0 {
+    // A standby gets its snapshots and its log start from the source (SB5).
+    let is_writable = !segment.ledger().is_standby();
+    if is_writable && replay.snapshot_at > 0 {
         segment.ledger().set_policy(TierPolicy {
             deleted_below: Offset(replay.snapshot_at),
             retention_bytes: Some(u64::MAX),
@@ -127,7 +127,7 @@ async fn trim_and_copy(
         });
     }
     // Either way the log grows, so the next round trims it or tries again.
-    if replay.needs_snapshot() {
+    if is_writable && replay.needs_snapshot() {
         log::append_snapshot(context, log, replay.next, &replay.state).await?;
     }
     if let Some(storage) = backup_storage(context).await? {

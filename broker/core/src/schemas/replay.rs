@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use geminga_proto::storage::v1::SchemaChange;
+use geminga_proto::storage::v1::{SchemaChange, segment_role::Cut};
 
 use super::state::{State, weight};
 
@@ -27,11 +27,30 @@ pub(super) struct Replay {
     bytes_since_snapshot: u64,
     /// An unfinished snapshot, with its number of parts so far.
     partial: Option<(Arc<State>, u32)>,
+    /// Those of the log, once it was read (SB8).
+    pub cuts: Option<Arc<[Cut]>>,
 }
 
 impl Replay {
-    /// Continues at this offset, after entries that were trimmed or lost.
+    /// Notes the log's cuts. If they have changed, entries that were applied may be gone (SB9): it begins again, and returns false.
+    pub(super) fn follow_cuts(&mut self, cuts: &[Cut]) -> bool {
+        let continues = self.cuts.as_deref().is_none_or(|known| known == cuts);
+        if !continues {
+            *self = Self::default();
+        }
+        self.cuts.get_or_insert_with(|| cuts.into());
+        continues
+    }
+
+    /// Continues at this offset, after entries that were trimmed, lost or cut off. The last leave no gap in the state.
     pub(super) fn skip_to(&mut self, offset: u64) {
+        for cut in self.cuts.as_deref().unwrap_or_default() {
+            if (self.next + 1..=offset).contains(&cut.next_offset) {
+                self.has_gap |= self.next < cut.offset;
+                (self.next, self.partial) = (cut.next_offset, None);
+                Arc::make_mut(&mut self.state).skip_cached_numbers();
+            }
+        }
         if offset > self.next {
             (self.next, self.has_gap, self.partial) = (offset, true, None);
         }

@@ -153,7 +153,9 @@ impl Replica {
         let known = self.view.lock().clone();
         match known {
             Some(view) if *last_read > begun_before => return Ok(view),
-            Some(view) if view.replay.next > replay.next => *replay = view.replay,
+            Some(view) if view.replay.next > replay.next && view.replay.cuts == replay.cuts => {
+                *replay = view.replay
+            }
             _ => {}
         }
         let (read, bytes) = (self.reads.fetch_add(1, SeqCst) + 1, replay.state.bytes());
@@ -178,7 +180,9 @@ impl Replica {
 
     fn publish(&self, view: &View) {
         let mut latest = self.view.lock();
-        if latest.as_ref().is_none_or(|latest| latest.replay.next <= view.replay.next) {
+        let replaces =
+            |old: &View| old.replay.next <= view.replay.next || old.replay.cuts != view.replay.cuts;
+        if latest.as_ref().is_none_or(replaces) {
             *latest = Some(view.clone());
         }
     }

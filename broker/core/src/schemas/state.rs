@@ -23,6 +23,10 @@ use crate::errors::Refusal;
 pub(super) const FORMAT: u32 = 1;
 /// The memory of an item beside its encoded bytes.
 const ITEM_BYTES: u64 = 256;
+/// Messages and clients may have ids from entries that are lost, so new ids begin this much higher.
+pub(super) const LOST_IDS: u32 = 1_000_000;
+/// The same for the versions of a subject whose clients know schemas by version.
+const LOST_VERSIONS: u32 = 1_000;
 
 pub(crate) type Guid = [u8; 16];
 type Versions = BTreeMap<u32, StoredSchemaVersion>;
@@ -95,6 +99,17 @@ impl State {
                 self.settings.insert(subject, settings);
             }
         }
+    }
+
+    /// Skips the numbers that the other cluster may have given out before a forced promotion (SB8).
+    pub(super) fn skip_cached_numbers(&mut self) {
+        let by_version = self.versions_from("").filter(|one| one.pulsar.is_some());
+        let retired = by_version.map(|one| Retired {
+            subject: one.subject.clone(),
+            version: self.next_version(&one.subject) - 1 + LOST_VERSIONS,
+        });
+        let (next_id, retired) = (self.next_id().saturating_add(LOST_IDS), retired.collect());
+        self.apply(SchemaChange { next_id, retired, ..empty_change() });
     }
 
     fn put(&mut self, version: StoredSchemaVersion) {

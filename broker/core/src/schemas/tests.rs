@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use geminga_proto::{
     names::TenantName,
     reason::Reason,
-    storage::v1::{SchemaChange, StoredSchema},
+    storage::v1::{SchemaChange, StoredSchema, StoredSchemaVersion, segment_role::Cut},
     v1::{
         Compatibility, DeleteSchemaVersionsRequest, PulsarSchema, Schema, SchemaMode,
         SchemaReference, SchemaSettings, SchemaType, SetSchemaSettingsRequest,
@@ -304,4 +304,38 @@ fn a_lookup_and_a_registration_mean_the_same_version_by_the_latest() {
     };
     assert!(key(0, false).is_some() && key(0, true) == key(0, false));
     assert!(key(2, true).is_some() && key(2, false).is_none());
+}
+
+#[test]
+fn a_cut_takes_the_schemas_behind_it_and_their_numbers_are_not_used_again() {
+    let added = |id: u32| SchemaChange {
+        next_id: id + 1,
+        schemas: vec![StoredSchema { id, ..StoredSchema::default() }],
+        versions: vec![StoredSchemaVersion {
+            subject: "a".to_owned(),
+            version: id,
+            id,
+            pulsar: Some(PulsarSchema::default()),
+            ..StoredSchemaVersion::default()
+        }],
+        ..SchemaChange::default()
+    };
+    let mut replay = Replay::default();
+    assert!(replay.follow_cuts(&[]));
+    replay.apply(added(1));
+    replay.apply(added(2));
+
+    let cuts = [Cut { term: 7, offset: 1, next_offset: 100 }];
+    assert!(!replay.follow_cuts(&cuts));
+    assert!(replay.follow_cuts(&cuts));
+    let mut trimmed = replay.clone();
+    trimmed.skip_to(100);
+    assert!(trimmed.has_gap, "the first entry is missing");
+
+    replay.apply(added(1));
+    replay.skip_to(100);
+    replay.skip_to(100);
+    assert_eq!((replay.next, replay.has_gap), (100, false));
+    assert_eq!(replay.state.schema(SchemaKey::Id(2)), None);
+    assert_eq!((replay.state.next_id(), replay.state.next_version("a")), (1_000_002, 1_002));
 }

@@ -367,7 +367,9 @@ pub(super) fn producer(segment: &Segment, subscription: &Subscription) -> String
         0 => name.to_string(),
         generation => format!("{name}.{generation}"),
     };
-    format!("{name}~{id}~{}~dlq", segment.id().segment)
+    // After a forced promotion the cursor may be older than the dead letters that were copied (SB8).
+    let term = segment.ledger().term().map(|term| format!(".{term:016x}")).unwrap_or_default();
+    format!("{name}{term}~{id}~{}~dlq", segment.id().segment)
 }
 
 /// The batch that has a message; none when the message was trimmed, lost, aborted or compacted away, and there is nothing to copy. The same

@@ -168,6 +168,10 @@ impl PendingAcks {
         self.txn_of.remove(first, end);
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = Self { had_acks: self.had_acks, ..Self::default() };
+    }
+
     /// A seek or a later commit has replaced the pending ones.
     pub(super) fn forget_commits(&mut self) {
         self.commits.clear();

@@ -121,6 +121,12 @@ impl RedeliveryState {
         *self = Self { keys, ..Self::after_decisions(self.dead_letters) };
     }
 
+    pub(crate) fn forget_consumers(&mut self) {
+        self.leases.clear();
+        self.keys.clear();
+        self.leases_exact = false;
+    }
+
     /// Skips the decision numbers that a lost log entry may have used, so that they are never reused.
     pub(crate) fn skip_numbers(&mut self) {
         self.dead_letters = self.dead_letters.saturating_add(LOST_DECISIONS);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use geminga_metadata::Revision;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -47,6 +48,10 @@ impl Changes {
 
     pub(super) fn list(&self) -> &List {
         &self.current.list
+    }
+
+    pub(super) fn revision(&self) -> Revision {
+        self.current.revision
     }
 
     /// The list that the next job begins with.

@@ -42,6 +42,7 @@ mod settling;
 mod sleep;
 mod split;
 mod standby;
+mod states;
 mod storage;
 mod traffic;
 mod transactions;
@@ -234,6 +235,7 @@ enum Command {
     /// The topic has switched its partitioner.
     SetOrigin(Box<Origin>),
     Split(Box<split::Split>),
+    Copied(Box<states::StateCommand>),
     Close(oneshot::Sender<()>),
     DoDueWork(oneshot::Sender<()>),
     Unload(oneshot::Sender<ClosedSegment>),
@@ -263,6 +265,7 @@ pub(crate) struct Loaded {
     pub(crate) dedup_next: Offset,
     /// Entries of the cursor log that are lost.
     pub(crate) lost: u64,
+    pub(crate) copied: Option<Box<geminga_proto::storage::v1::Copied>>,
     pub(crate) summary: Option<Box<SegmentSummary>>,
 }
 

@@ -188,7 +188,9 @@ impl Owner {
         mut policy: Option<TierPolicy>,
         decide: impl FnOnce(&Situation<'_>) -> T,
     ) -> T {
-        if let Some(policy) = &mut policy {
+        if self.shared.role().is_standby {
+            policy = Some(self.policy_of_copy(policy));
+        } else if let Some(policy) = &mut policy {
             // Expired messages are trimmed like deleted ones, regardless of the current retention.
             policy.deleted_below = self.shared.view.log_start();
             // Under `compact,delete` an older broker hides the keys below the first offset of the log.

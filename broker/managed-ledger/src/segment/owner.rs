@@ -99,10 +99,10 @@ enum Due {
 impl Owner {
     pub(super) fn new(shared: Arc<Shared>, loaded: Loaded) -> Self {
         shared.metrics().segments.inc();
-        let Loaded { current, window, dues, replayed_bytes, dedup_next, lost, .. } = loaded;
+        let Loaded { current, window, dues, replayed_bytes, dedup_next, lost, copied, .. } = loaded;
         Self {
             publishing: Publishing::new(Arc::clone(&shared), &current.list, window),
-            settling: Settling::new(Arc::clone(&shared), lost),
+            settling: Settling::new(Arc::clone(&shared), lost, copied),
             replay: Replay::new(dedup_next, replayed_bytes),
             changes: Changes::new(current),
             old_ledgers: OldLedgers::new(),
@@ -320,6 +320,7 @@ impl Owner {
             Command::Compact(watcher) => self.compact_now(watcher),
             Command::State(answer) => drop(answer.send(self.log_state())),
             Command::LookForDelays(id) => self.look_for_delays(Some(id)),
+            Command::Copied(command) => self.state_command(*command),
             Command::FreeSpace => self.roll_if_drained(),
             Command::Wake => {}
             Command::ChangeRole(request) => {
@@ -489,6 +490,7 @@ impl Owner {
                 | Command::Copy(..)
                 | Command::AcceptedEnd(_)
                 | Command::State(_)
+                | Command::Copied(_)
                 | Command::DoDueWork(_)
                 | Command::Unload(_)
                 | Command::LookForDelays(_)

@@ -8,6 +8,7 @@ use geminga_proto::ids::{LedgerId, Offset};
 /// ledger that holds offsets from `next` on may be trimmed, nor one before it while the state at `at` cannot be read (C4).
 pub(super) struct Replay {
     next: Offset,
+    loaded_from: Offset,
     /// None if the state is in the ledger list, or was read when the segment was loaded.
     at: Option<(LedgerId, EntryRange)>,
     /// A state became durable since [`Self::take_written`] was last called.
@@ -21,11 +22,16 @@ pub(super) struct Replay {
 impl Replay {
     /// As a load found it: `bytes` were replayed from `next` on.
     pub(super) fn new(next: Offset, bytes: u64) -> Self {
-        Self { next, at: None, written: false, bytes, wanted: false }
+        Self { next, loaded_from: next, at: None, written: false, bytes, wanted: false }
     }
 
     pub(super) fn next(&self) -> Offset {
         self.next
+    }
+
+    /// This owner has seen every batch from here on.
+    pub(super) fn loaded_from(&self) -> Offset {
+        self.loaded_from
     }
 
     /// The location from which the state must be read back before any trim.

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::{Command, ManagedLedger, Shared, owner::Owner, publishing::Answer};
 use crate::{
+    copied,
     error::{AlignError, SettleError},
     list::{self, List},
 };
@@ -151,10 +152,13 @@ impl Owner {
         }
         self.unloading.closed = None; // its summary would be that of the old role
         let (change, answer) = *request;
-        let (changer, current) = (self.changer(), self.changes.current());
+        let (changer, mut current) = (self.changer(), self.changes.current());
         let end = current.list.closed_end();
         let stored = match self.shared.next_role(&current.list, end, &change) {
             Ok(role) => {
+                let is_forced = !role.is_standby && role.cuts != current.list.role.cuts;
+                let source = self.settling.copied.take().unwrap_or_default();
+                copied::inherit(&mut current.list, &source, is_forced);
                 let stored = changer.set_role(current, role).await;
                 stored.map_err(|error| AlignError::NotNow(error.to_string()))
             }

@@ -13,7 +13,7 @@ use geminga_proto::{
     DUE_INDEX_SINCE,
     due_index::DueIndex,
     ids::{EntryId, Offset, SubscriptionId},
-    storage::v1::{DedupSnapshot, DueStart, PendingAck, Recalled, cursor_record::Record},
+    storage::v1::{Copied, DedupSnapshot, DueStart, PendingAck, Recalled, cursor_record::Record},
 };
 
 use self::groups::{Group, UnsentSnapshot};
@@ -83,6 +83,10 @@ pub(super) struct Settling {
     trim_after: Option<EntryId>,
     /// This owner has logged that it forgets old recalls.
     reported_forgotten_recalls: bool,
+    /// The number of entries that this owner has stored in the cursor log.
+    pub(super) durable_entries: u64,
+    /// The origin of the cursors, on standby.
+    pub(super) copied: Option<Box<Copied>>,
 }
 
 /// A cursor change that waits for its record.
@@ -117,11 +121,13 @@ pub(super) enum Resolved {
     /// A record, which gets the reset epoch that applies when it is written.
     Record(SubscriptionId, Decided),
     Recall(Recalled),
+    /// Has no record, and only waits for the snapshot before it.
+    Replaced,
 }
 
 impl Settling {
     /// `lost`: entries of the cursor log that the load found lost.
-    pub(super) fn new(shared: Arc<Shared>, lost: u64) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, lost: u64, copied: Option<Box<Copied>>) -> Self {
         Self {
             shared,
             lane: Lane::new(),
@@ -137,6 +143,8 @@ impl Settling {
             delta_bytes: 0,
             trim_after: None,
             reported_forgotten_recalls: false,
+            durable_entries: 0,
+            copied,
         }
     }
 
@@ -191,8 +199,23 @@ impl Settling {
             recalled,
             due_blocks,
             dedup,
+            copied: self.copied.as_deref().cloned(),
             lost: 0,
         }
+    }
+
+    /// Takes another cluster's cursors and recalls, and answers when a snapshot of them is durable. They apply at once, since no
+    /// consumer uses a standby.
+    pub(super) fn replace(
+        &mut self,
+        state: LogState,
+        copied: Copied,
+        answer: Answer<Offset, SettleError>,
+    ) {
+        *self.shared.cursors.lock() = state.cursors;
+        self.shared.recalls.replace(state.recalled);
+        (self.copied, self.snapshot_wanted) = (Some(Box::new(copied)), true);
+        self.queue(Resolved::Replaced, Some(answer));
     }
 
     /// The first offset that some cursor has not settled, including a cursor that is about to be created, a seek in progress and
@@ -206,7 +229,10 @@ impl Settling {
             Resolved::Record(_, Decided { record: Record::PendingAck(ack), .. }) => {
                 ack.commit.as_ref().map(|commit| Offset(commit.left_at))
             }
-            Resolved::Remove(_) | Resolved::Record(..) | Resolved::Recall(_) => None,
+            Resolved::Remove(_)
+            | Resolved::Record(..)
+            | Resolved::Recall(_)
+            | Resolved::Replaced => None,
         });
         let cursors = self.shared.cursors.lock();
         let commits = cursors.values().flat_map(|cursor| cursor.pending_acks().commit_targets());
@@ -226,7 +252,7 @@ impl Settling {
                 Resolved::Create(of, _) | Resolved::Remove(of) | Resolved::Record(of, _) => {
                     *of != id
                 }
-                Resolved::Recall(_) => true,
+                Resolved::Recall(_) | Resolved::Replaced => true,
             })
     }
 
@@ -245,6 +271,9 @@ impl Settling {
         &self,
         change: CursorChange,
     ) -> Result<Resolved, Result<Offset, SettleError>> {
+        if self.shared.role().is_standby {
+            return Err(Err(SettleError::Standby));
+        }
         // A waiting change may create or remove the cursor, so its existence is known only when this change is processed.
         let settled = self.is_quiet();
         let by_policy = matches!(change, CursorChange::SettleByPolicy(..));

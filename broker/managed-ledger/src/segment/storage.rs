@@ -21,6 +21,7 @@ impl ManagedLedger {
     /// Sets how long messages are kept and where. Until this was called once nothing is trimmed, offloaded or deleted:
     /// call it after all subscriptions have their cursors (C6). Takes effect at once.
     pub fn set_policy(&self, policy: TierPolicy) {
+        let policy = if self.role().is_standby { policy.keeping_all() } else { policy };
         self.delete_below(policy.deleted_below);
         self.shared.policy.send_if_modified(|set| {
             let changed = set.as_ref() != Some(&policy);

@@ -33,6 +33,7 @@ mod roles;
 mod salvage;
 mod split;
 mod standby;
+mod states;
 mod store_costs;
 mod takeover;
 mod time;

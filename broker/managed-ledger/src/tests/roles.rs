@@ -28,13 +28,13 @@ fn pairing(phase: u64, is_standby: bool, terms: u64) -> Pairing {
     Pairing { phase, is_standby, terms, ..Pairing::default() }
 }
 
-struct Side {
-    world: World,
-    log: ManagedLedger,
+pub(super) struct Side {
+    pub(super) world: World,
+    pub(super) log: ManagedLedger,
 }
 
 impl Side {
-    async fn new(is_standby: bool) -> Self {
+    pub(super) async fn new(is_standby: bool) -> Self {
         let world = World::new().await;
         let log = world.node().load().await;
         let mut side = Self { world, log };
@@ -42,18 +42,18 @@ impl Side {
         side
     }
 
-    async fn reload(&mut self) {
+    pub(super) async fn reload(&mut self) {
         self.log = self.world.node().load().await;
     }
 
-    async fn turn(&mut self, is_standby: bool, terms: u64) {
+    pub(super) async fn turn(&mut self, is_standby: bool, terms: u64) {
         let next = pairing(self.log.role().phase + 1, is_standby, terms);
         self.log.align(&next).await.expect("aligned");
         self.reload().await;
     }
 
     /// Copies up to the source's end, and returns the missed offsets.
-    async fn follow(&mut self, source: &Self) -> u64 {
+    pub(super) async fn follow(&mut self, source: &Self) -> u64 {
         let mut missed = 0;
         loop {
             let position = self.log.position_of_copy().await.expect("read");
@@ -87,13 +87,13 @@ impl Side {
         Ok((stored.base_offset.expect("known").0, stored.duplicate))
     }
 
-    async fn send_all(&self, sequences: std::ops::Range<i32>) {
+    pub(super) async fn send_all(&self, sequences: std::ops::Range<i32>) {
         for sequence in sequences {
             self.send(sequence).await.expect("stored");
         }
     }
 
-    async fn offsets(&self, compacted: bool) -> Vec<u64> {
+    pub(super) async fn offsets(&self, compacted: bool) -> Vec<u64> {
         let (mut all, mut from) = (Vec::new(), Offset(0));
         while let Some((at, _)) = self.log.first_message(from, compacted).await.expect("read") {
             all.push(at.0);

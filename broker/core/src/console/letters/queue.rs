@@ -49,7 +49,7 @@ pub(super) struct Queue<'a> {
     pub(super) subscription: Subscription,
     /// The dead-letter topic.
     pub(super) letters: Topic,
-    /// The topic's name as its dead letters state it, and the prefix of their producers' names.
+    /// The topic's name as its dead letters state it, and the subscription's id as their producers' names do.
     origin: String,
     copier: String,
     selection: Selection,
@@ -90,7 +90,7 @@ impl<'a> Queue<'a> {
             shared,
             connection,
             origin: topic.name.to_string(),
-            copier: format!("{}~{}~", part(subscription.name.as_str()), subscription.id.0),
+            copier: subscription.id.0.to_string(),
             topic,
             subscription,
             letters,
@@ -166,7 +166,9 @@ impl<'a> Queue<'a> {
 
     /// Whether a dead letter belongs to this subscription. The copy of a very large message has no headers that say so.
     pub(super) fn owns(&self, letter: &Seen<'_>) -> bool {
-        letter.delivery.producer_name.starts_with(&self.copier)
+        let producer = &letter.delivery.producer_name;
+        producer.starts_with(part(self.subscription.name.as_str()))
+            && producer.rsplit('~').nth(2) == Some(self.copier.as_str())
             || note(letter, dead_letter::ORIGIN_TOPIC) == self.origin
                 && note(letter, dead_letter::SUBSCRIPTION) == self.subscription.name.as_str()
     }

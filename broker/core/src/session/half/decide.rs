@@ -21,7 +21,7 @@ use geminga_proto::{
         SendRequest,
     },
 };
-use geminga_runtime::backoff::Backoff;
+use geminga_runtime::{backoff::Backoff, boxed};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -47,6 +47,8 @@ pub(super) enum Ending {
     DeadLetter,
     /// Stores the record as it is at the end of the dead letters (HM6).
     Move,
+    /// Only settles it: a mirror has copied its outcome, but not its ack (SB8).
+    Settle,
 }
 
 /// An unsettled message.
@@ -124,19 +126,19 @@ impl Session {
         let (mut backoff, mut refused) = (BACKOFF, None::<Refusal>);
         loop {
             let (tried, needs_mark) = match self.find_open(name, logs, id, read).await {
-                Ok(Some(open)) if refused.is_some() => (self.mark_refused(open).await, false),
-                Ok(Some(open)) => {
+                Ok(Some((open, _))) if refused.is_some() => (self.mark_refused(open).await, false),
+                Ok(Some((open, precedes_cut))) => {
+                    if precedes_cut && let Some(outcome) = self.stored_outcome(logs, id).await? {
+                        let _or_checked_again = self.end_half(open, Ending::Settle).await;
+                        return Ok((outcome, true));
+                    }
                     let is_checked = open.at.0 == logs.prepared || open.record.set_aside;
                     let needs_mark =
                         ending == Ending::Commit && is_checked && !open.record.commit_refused;
                     (self.end_half(open, ending).await, needs_mark)
                 }
                 Ok(None) => {
-                    let log = logs.outcomes;
-                    let mut outcome = self.search(log, Ask::FindOutcome, id, false).await?.outcome;
-                    if outcome.is_none() {
-                        outcome = self.search(log, Ask::FindOutcome, id, true).await?.outcome;
-                    }
+                    let outcome = self.stored_outcome(logs, id).await?;
                     return Ok((outcome.ok_or_else(|| unknown(name, id))?, true));
                 }
                 Err(refusal) => (Err(refusal), false),
@@ -150,17 +152,36 @@ impl Session {
         }
     }
 
-    /// The message or its dead letter, unless it is decided. It looks in the order in which a message moves: prepared, dead letter,
-    /// outcome.
+    #[boxed]
+    async fn stored_outcome(&self, logs: Logs, id: HalfId) -> Result<Option<HalfOutcome>, Refusal> {
+        match self.search(logs.outcomes, Ask::FindOutcome, id, false).await?.outcome {
+            None => Ok(self.search(logs.outcomes, Ask::FindOutcome, id, true).await?.outcome),
+            found => Ok(found),
+        }
+    }
+
+    /// Whether a forced promotion has cut off the message of this commit, which then does not count (SB8).
+    #[boxed]
+    async fn is_cut(&self, log: SegmentId, commit: HalfOutcome) -> Result<bool, Refusal> {
+        let topic = self.shared.catalog.topic_by_id(log.topic.visible()).await?;
+        match topic.and_then(|topic| topic.segment(commit.segment).ok()) {
+            Some(segment) => Ok(self.ask_half(segment, Ask::IsCut(commit.offset)).await?.is_cut),
+            None => Ok(true),
+        }
+    }
+
+    /// The message or its dead letter, unless it is settled, and whether a forced promotion came after it. It looks in the order in
+    /// which a message moves: prepared, dead letter, outcome.
     async fn find_open(
         &self,
         topic: &TopicName,
         logs: Logs,
         id: HalfId,
         read: fn(u64) -> Ask,
-    ) -> Result<Option<Open>, Refusal> {
+    ) -> Result<Option<(Open, bool)>, Refusal> {
         let mut log = logs.prepared;
         let mut reply = self.ask_half(log, read(id.offset)).await?;
+        let precedes_cut = reply.precedes_cut;
         if reply.found.is_empty() && id.offset < reply.offset {
             log = logs.dead_letters;
             let letter = self.search(log, Ask::FindDeadLetter, id, false).await?.found.pop();
@@ -175,7 +196,8 @@ impl Session {
         }
         match reply.found.pop() {
             Some(Found { offset, record: Some(record), .. }) if HalfId::of(&record) == id => {
-                Ok(Some(Open { topic: topic.clone(), logs, at: (log, offset), record }))
+                let open = Open { topic: topic.clone(), logs, at: (log, offset), record };
+                Ok(Some((open, precedes_cut || reply.precedes_cut)))
             }
             // No message has this offset, or another one has.
             _ => Err(unknown(topic, id)),
@@ -196,7 +218,12 @@ impl Session {
                 Some(_) => Some(self.connection.tenant().take(Pool::Lookups, 1).await),
                 None => None,
             };
-            let reply = self.ask_half(log, step(find)).await?;
+            let mut reply = self.ask_half(log, step(find)).await?;
+            if let Some(commit) = reply.outcome.filter(|it| it.committed && reply.precedes_cut)
+                && self.is_cut(log, commit).await?
+            {
+                reply.outcome = None;
+            }
             if reply.next.is_none() || reply.outcome.is_some() || !reply.found.is_empty() {
                 return Ok(reply);
             }
@@ -229,7 +256,7 @@ impl Session {
             Ending::Commit => "committed",
             Ending::Rollback => "rolled_back",
             Ending::DeadLetter => "dead_lettered",
-            Ending::Move => return Ok(outcome),
+            Ending::Move | Ending::Settle => return Ok(outcome),
         };
         self.metrics().half.count(event, 1);
         if ending == Ending::DeadLetter {
@@ -270,6 +297,7 @@ impl Session {
             (outcome.segment, outcome.offset) = (receipt.segment, receipt.offset.unwrap_or(0));
         }
         let (to, batch) = match ending {
+            Ending::Settle => return Ok(outcome),
             Ending::DeadLetter | Ending::Move => {
                 let due_ms = if record.set_aside { first_check_ms(record) } else { 0 };
                 (logs.dead_letters, batch_of(record, due_ms))

@@ -78,7 +78,7 @@ impl Publishing {
         self.names.next_look = Instant::now() + LOOK_EVERY;
         let most_ms = self.shared.config().name_idle.as_millis() as u64;
         let idle = now.before(most_ms).map_or_else(Vec::new, |at| self.window.idle_names(at));
-        if !idle.is_empty() {
+        if !idle.is_empty() && !self.shared.role().is_standby {
             let resources = Arc::clone(&self.shared.resources);
             let search = async move {
                 resources.owners_of_names.without_owner(&resources.store, idle).await

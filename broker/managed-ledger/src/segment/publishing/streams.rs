@@ -1,7 +1,10 @@
 //! Opens streams of batches: at once, or when all in-flight batches of their producers have an outcome.
 
 use bytes::Bytes;
-use geminga_proto::storage::v1::entry_header::control::Kind;
+use geminga_proto::{
+    ids::Offset,
+    storage::v1::{DedupSnapshot, entry_header::control::Kind},
+};
 
 use super::{Answer, Publishing};
 use crate::{
@@ -194,8 +197,21 @@ impl Publishing {
         self.window.may_expire(expired_ms, idle_ms)
     }
 
+    /// See [`crate::dedup::Window::merge`].
+    pub(in crate::segment) fn merge_producers(
+        &mut self,
+        copied: &DedupSnapshot,
+        seen_from: Offset,
+    ) {
+        self.window.merge(copied, seen_from);
+    }
+
     fn session_cutoffs(&self, now: Moment) -> [u64; 2] {
         let config = self.shared.config();
+        // Only the source knows which of them are connected (SB3).
+        if self.shared.role().is_standby && self.window.len() <= config.producers_max {
+            return [0, 0];
+        }
         [config.session_idle, config.wrapping_producer_idle]
             .map(|idle| now.before(idle.as_millis() as u64).unwrap_or(0))
     }

@@ -201,6 +201,7 @@ impl Settling {
                     records.push(decided.record.clone());
                 }
                 Resolved::Recall(record) => records.push(Record::Recalled(record.clone())),
+                Resolved::Replaced => {}
             }
             bytes += records[before..].iter().map(Record::encoded_len).sum::<usize>();
             changes.push(waiting);
@@ -213,6 +214,7 @@ impl Settling {
         let mut applied = Applied::default();
         let Some(group) = self.lane.pop() else { return applied };
         self.shared.metrics().settle_entries.inc();
+        self.durable_entries += 1;
         match group {
             Group::Changes { entry: bytes, changes, dedup } => {
                 self.delta_bytes += bytes.len() as u64;
@@ -266,6 +268,7 @@ impl Settling {
                     self.shared.cursors.lock().remove(&id);
                     Ok(Offset(0))
                 }
+                Resolved::Replaced => Ok(Offset(0)),
                 Resolved::Recall(_) => {
                     self.limit_recalls();
                     Ok(Offset(0))
