@@ -12,6 +12,8 @@ use crate::{Compare, Key, KeyValue, Op, SharedStore, StoreError, Txn, TxnOutcome
 
 /// Numbers of one generation that a counter may give: 56 bits.
 const COUNTER_MAX: u64 = (1 << 56) - 1;
+/// The size of the range of ids that a cluster has once it is paired with another. Before that, it uses the first range (SB10).
+pub const ID_RANGE: u64 = 1 << 32;
 /// Tries of one call before it gives up; each lost one means that another process took a block, or an answer was lost.
 const TRIES_MAX: u32 = 16;
 /// The rest of a block is given up after this time, which is well before any of its ids can be retired (see [`crate::RetiredIds`]).
@@ -55,9 +57,17 @@ impl IdBlocks {
     /// [`StoreError::Unavailable`] or `Unknown`: no id was taken, call again after a pause. `Refused`: the counter is
     /// used up or damaged.
     pub async fn next(&self) -> Result<u64, StoreError> {
+        self.next_from(0).await
+    }
+
+    /// As [`Self::next`], but skips the numbers below `lowest`.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn next_from(&self, lowest: u64) -> Result<u64, StoreError> {
         let (left, taken) = &mut *self.inner.left.lock().await;
-        if left.is_empty() || taken.elapsed() >= BLOCK_LIFETIME {
-            (*left, *taken) = (self.inner.fetch().await?, Instant::now());
+        if left.is_empty() || left.start < lowest || taken.elapsed() >= BLOCK_LIFETIME {
+            (*left, *taken) = (self.inner.fetch(lowest).await?, Instant::now());
         }
         let id = left.next().expect("a fetched block is not empty");
         Ok(self.inner.generation_base + id)
@@ -70,7 +80,7 @@ impl IdBlocks {
             let (left, taken) = self.inner.left.lock().await.clone();
             let is_low = left.end - left.start <= self.inner.block / 2;
             if (is_low || taken.elapsed() >= BLOCK_LIFETIME / 2)
-                && let Ok(block) = self.inner.fetch().await
+                && let Ok(block) = self.inner.fetch(0).await
             {
                 *self.inner.left.lock().await = (block, Instant::now());
             }
@@ -80,11 +90,11 @@ impl IdBlocks {
 }
 
 impl Inner {
-    async fn fetch(&self) -> Result<Range<u64>, StoreError> {
+    async fn fetch(&self, lowest: u64) -> Result<Range<u64>, StoreError> {
         let mut backoff = Backoff::from_millis(10, 1_000);
         for _ in 0..TRIES_MAX {
             let (_, found) = self.store.get(&self.counter).await?;
-            let (block, txn) = take(&self.counter, found.as_ref(), self.block)?;
+            let (block, txn) = take(&self.counter, found.as_ref(), lowest, self.block)?;
             match self.store.txn(txn).await {
                 Ok(TxnOutcome::Done(_)) => return Ok(block),
                 // Another process took the block, or an earlier try without an answer did, which wastes it.
@@ -119,14 +129,28 @@ pub async fn next_id(
     counter: &Key,
     generation_base: u64,
 ) -> Result<NextId, StoreError> {
+    next_id_from(store, counter, generation_base, 0).await
+}
+
+/// As [`next_id`], but skips the numbers below `lowest`.
+///
+/// # Errors
+/// The same.
+pub async fn next_id_from(
+    store: &SharedStore,
+    counter: &Key,
+    generation_base: u64,
+    lowest: u64,
+) -> Result<NextId, StoreError> {
     let (_, found) = store.get(counter).await?;
-    let (block, txn) = take(counter, found.as_ref(), 1)?;
+    let (block, txn) = take(counter, found.as_ref(), lowest, 1)?;
     Ok(NextId { id: generation_base + block.start, txn })
 }
 
 fn take(
     counter: &Key,
     found: Option<&KeyValue>,
+    lowest: u64,
     count: u64,
 ) -> Result<(Range<u64>, Txn), StoreError> {
     let (next, condition) = match found {
@@ -139,6 +163,7 @@ fn take(
             (u64::from_be_bytes(value), at)
         }
     };
+    let next = lowest.max(next);
     let end = next.checked_add(count).filter(|end| *end <= COUNTER_MAX);
     let end = end.ok_or_else(|| StoreError::Refused(format!("counter {counter} is used up")))?;
     let change = Op::put(counter.clone(), end.to_be_bytes().to_vec());

@@ -60,6 +60,10 @@ pub enum ParsedKey {
     Roster(NamespaceName, SubscriptionName),
     /// `mirrors/<mirror>/<part>`
     Mirror(String, String),
+    /// `paired`
+    Paired,
+    /// `catalogs/<tenant>/<namespace>`
+    CatalogVersion(NamespaceName),
     /// `amqp/routers`
     AmqpRouters,
     /// `amqp/<tenant>/<namespace>/<exchanges, queues, bindings, policies or host>/<name>`
@@ -422,6 +426,18 @@ pub fn mirror_part(name: &str, part: &str) -> Key {
 /// The part of a mirror that each of its rounds writes.
 pub const MIRROR_ROUND: &str = "round";
 
+/// The namespaces that have ever been mirrored between two clusters (SB1). Never deleted.
+#[must_use]
+pub fn paired() -> Key {
+    key("paired".to_owned())
+}
+
+/// Written with each change of such a namespace's catalog, except by its mirror. Never deleted.
+#[must_use]
+pub fn catalog_version(namespace: &NamespaceName) -> Key {
+    key(format!("catalogs/{namespace}"))
+}
+
 /// The members and locks of a group without a coordinator. It is in no backup.
 #[must_use]
 pub fn roster(namespace: &NamespaceName, group: &SubscriptionName) -> Key {
@@ -562,6 +578,7 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         return match text {
             "cluster" => Some(ParsedKey::Cluster),
             "backup" => Some(ParsedKey::Backup),
+            "paired" => Some(ParsedKey::Paired),
             "pins" => Some(ParsedKey::Pins),
             _ => None,
         };
@@ -596,6 +613,7 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         "owners" => ParsedKey::Owner(Bundle(hex_32(rest)?)),
         "tenants" => ParsedKey::Tenant(TenantName::parse(rest).ok()?),
         "namespaces" => ParsedKey::Namespace(NamespaceName::parse(rest).ok()?),
+        "catalogs" => ParsedKey::CatalogVersion(NamespaceName::parse(rest).ok()?),
         "names" => ParsedKey::TopicName(TopicName::parse(rest).ok()?),
         "topics" => ParsedKey::Topic(TopicId(hex_64(rest)?)),
         "active" => ParsedKey::ActiveTopic(TopicId(hex_64(rest)?)),

@@ -27,6 +27,7 @@ pub(crate) async fn note_use_by(shared: &SharedContext, connection: &Connection,
 /// Stores the longer default before the use is answered. An owner that has not heard of it yet deletes nothing (M3).
 pub(crate) async fn note_use(shared: &SharedContext, topic: &Topic) {
     if topic.stored_default_ms() == Some(0)
+        && !shared.catalog.pairings().is_standby(topic.name.namespace())
         && let Some(raised) = begin_raise(shared, topic)
     {
         wait(raised).await;
@@ -73,7 +74,9 @@ async fn raise(shared: SharedContext, topic: Topic, raised: CancellationToken) {
                 tracing::info!(topic = %topic.name, retention_ms = LOG_RETENTION_MS, "default retention raised");
                 break;
             }
-            Err(refusal) if refusal.reason == Reason::TopicNotFound => break,
+            Err(refusal) if matches!(refusal.reason, Reason::TopicNotFound | Reason::Standby) => {
+                break;
+            }
             Err(refusal) => {
                 tracing::debug!(topic = %topic.name, %refusal, "failed to raise the default retention; will retry")
             }

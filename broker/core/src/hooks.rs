@@ -1,6 +1,10 @@
 //! The core's calls to its extension. They are below `extension`, which exports them, because lower layers make them.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use geminga_metadata::Key;
 use geminga_proto::{
     index::Schedule,
     internal::v1::AwaitTopologyRequest,
@@ -8,7 +12,10 @@ use geminga_proto::{
     v1::Record,
 };
 
-use crate::{catalog::Subscription, errors::Refusal};
+use crate::{
+    catalog::{CopyFence, Subscription},
+    errors::Refusal,
+};
 
 /// A part of the broker that has state of its own in the cluster. [`Core::extend`](crate::Core::extend) starts it.
 pub trait Extension: Send + Sync + 'static {
@@ -20,6 +27,14 @@ pub trait Extension: Send + Sync + 'static {
         &'a self,
         namespace: &'a NamespaceName,
     ) -> BoxFuture<'a, Result<(), Refusal>>;
+
+    /// Replaces its keys of a namespace on standby by those of the source. Returns the number of changes, once every broker has them.
+    fn copy_namespace<'a>(
+        &'a self,
+        fence: &'a CopyFence,
+        namespace: &'a NamespaceName,
+        wanted: BTreeMap<Key, Bytes>,
+    ) -> BoxFuture<'a, Result<usize, Refusal>>;
 
     /// Answers the extension of another broker, also during a drain. The core has authorized the call.
     fn await_topology<'a>(

@@ -181,6 +181,18 @@ pub(crate) async fn create_topic_unlimited(
         return Err(Refusal::new(Reason::InvalidName, message));
     }
     check_segments(context, new.segments)?;
+    if new.standby.is_some()
+        && context
+            .catalog
+            .pairing(name.namespace())
+            .await?
+            .is_some_and(|it| !it.peer_cluster_id.is_empty())
+    {
+        return Err(Refusal::request(format!(
+            "namespace {} is mirrored with another cluster, so it takes no copies from Kafka: use another namespace",
+            name.namespace()
+        )));
+    }
     // A mirror does not look at the keys that it copies.
     if new.segments > 1
         && new.standby.is_none()
@@ -369,8 +381,9 @@ pub(crate) async fn finish_delete(context: &SharedContext, topic: &Topic) -> Res
     remove(context, topic).await
 }
 
+/// As [`finish_delete`], without its hidden topics.
 #[boxed]
-async fn remove(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
+pub(crate) async fn remove(context: &SharedContext, topic: &Topic) -> Result<(), Refusal> {
     relay::ask_each(context, topic, Delete { name: topic.name.to_string() }).await?;
     context.catalog.remove_topic(topic).await
 }
@@ -721,6 +734,9 @@ async fn drive_subscription(
 ) -> Result<(), Refusal> {
     let catalog = &context.catalog;
     let Some(topic) = catalog.topic_by_id(topic).await? else { return Ok(()) };
+    if catalog.pairings().is_standby(topic.name.namespace()) {
+        return Ok(());
+    }
     if topic.deleting {
         // It is deleted with its topic.
         return if topic.is_of_queue { finish_delete(context, &topic).await } else { Ok(()) };

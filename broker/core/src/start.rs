@@ -223,17 +223,19 @@ impl Core {
             metrics: metrics.clone(),
             tasks: tasks.child("ownership"),
         });
+        let services = Services::new(&config, &metrics);
+        services.policies.start(&store, catalog.pairings(), tasks);
         // Until it has loaded the other brokers' registrations, this broker would assume that it is the only one.
         let known = async {
             ownership.members().caught_up().await;
             ownership.registered().await;
             authorizer.caught_up(1).await;
+            catalog.pairings().loaded().await;
         };
         if timeout(LEASE_DEADLINE, known).await.is_err() {
             return Err(StartError::Lease);
         }
         let limits = config.limits.clone();
-        let services = Services::new(&config, &metrics);
         authorizer.set_cached_acls(Box::new(services.policies.clone()));
         let shares = Shares::new(&limits, &metrics);
         tasks.spawn("memory alarm", shares.clone().follow_alarm());
@@ -309,7 +311,7 @@ impl Core {
         tasks.spawn("schema registries", schemas::maintain(Arc::clone(&shared)));
         crate::active_topics::start(&shared, tasks);
         crate::object_stores::start(&shared, &lease, tasks);
-        tier::start(&shared, &store, tasks);
+        tier::start(&shared, tasks);
         crate::unloading::start(&shared, tasks);
         backups::start(&shared, &store, &lease, tasks);
         tasks.spawn("feature level", shared.feature_level.clone().keep_raised(store.clone()));

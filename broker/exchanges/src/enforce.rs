@@ -239,9 +239,11 @@ pub(crate) async fn run(shared: SharedContext) {
     loop {
         sleep(lease(&shared) / 10).await;
         let subscriptions = shared.core.cache_versions().1;
+        let pairings = shared.core.cached_pairings();
+        let sides = *pairings.changes().borrow();
         let namespaces: Vec<NamespaceName> = {
             let state = replica.state.read();
-            let versions = Some((state.version, subscriptions, default_timeout_ms(&shared)));
+            let versions = Some((state.version, subscriptions, sides, default_timeout_ms(&shared)));
             if checked == versions
                 || !replica.is_current(&state)
                 || !state.is_first_router(&replica.instance)
@@ -249,7 +251,7 @@ pub(crate) async fn run(shared: SharedContext) {
                 continue;
             }
             checked = versions;
-            state.topologies.keys().cloned().collect()
+            state.topologies.keys().filter(|name| !pairings.is_standby(name)).cloned().collect()
         };
         let mut queues = 0;
         for namespace in &namespaces {

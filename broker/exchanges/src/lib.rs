@@ -47,6 +47,7 @@ mod outage;
 
 mod changes;
 
+mod copy;
 mod eviction;
 mod membership;
 

@@ -28,8 +28,8 @@ const VOID_AT_ONCE: usize = 50;
 /// The last complete sweep.
 #[derive(Clone, Copy)]
 struct Sweep {
-    /// Of the topology, the topics and the subscriptions.
-    versions: (Option<Revision>, u64, u64),
+    /// Of the topology, the topics, the subscriptions and the pairings.
+    versions: (Option<Revision>, u64, u64, u64),
     next_at: Instant,
 }
 
@@ -54,26 +54,33 @@ pub(crate) async fn run(shared: SharedContext) {
 async fn round(shared: &SharedContext, swept: &mut Option<Sweep>) -> Result<(), Refusal> {
     let replica = &shared.replica;
     evict(shared, None).await?;
+    let (pairings, mut kept) = (shared.core.cached_pairings(), 0_usize);
     loop {
-        let first = replica.ended.lock().first().cloned();
-        let Some(ended) = first else { break };
+        let next = replica.ended.lock().get(kept).cloned();
+        let Some(ended) = next else { break };
+        if pairings.is_standby(ended.1.topic().namespace()) {
+            kept += 1;
+            continue;
+        }
         unregister_inboxes(shared, ended.1.topic().namespace(), std::slice::from_ref(&ended))
             .await?;
         // Others only append.
-        replica.ended.lock().swap_remove(0);
+        replica.ended.lock().swap_remove(kept);
     }
     let (is_first, version) = {
         let state = replica.state.read();
         (state.is_first_router(&replica.instance), state.version.map(|(version, _)| version))
     };
     let (topics, subscriptions) = shared.core.cache_versions();
-    let versions = (version, topics, subscriptions);
+    let versions = (version, topics, subscriptions, *pairings.changes().borrow());
     if is_first
         && swept.is_none_or(|last| last.versions != versions && last.next_at <= Instant::now())
     {
         let namespaces: Vec<_> = replica.state.read().topologies.keys().cloned().collect();
         for namespace in &namespaces {
-            sweep(shared, namespace).await?;
+            if !pairings.is_standby(namespace) {
+                sweep(shared, namespace).await?;
+            }
         }
         let queues: usize =
             replica.state.read().topologies.values().map(|it| it.queues.len()).sum();

@@ -1,13 +1,14 @@
 //! The entry points for protocols and for the core.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use geminga_core::{
     Call, Session, Subscription,
-    extension::{CoreAccess, Extension, Letters, Routes, Seen, follow},
+    extension::{CopyFence, CoreAccess, Extension, Letters, Routes, Seen, follow},
 };
-use geminga_metadata::keys;
+use geminga_metadata::{Key, keys};
 use geminga_proto::{
     internal::v1::AwaitTopologyRequest,
     names::{NamespaceName, TopicName},
@@ -17,7 +18,7 @@ use crate::{
     arguments::Definition,
     changes,
     context::{Context, SharedContext},
-    dead_letters, enforce,
+    copy, dead_letters, enforce,
     host::{ExchangesAdmin, VirtualHost},
     maintain, membership, memory,
     metrics::ExchangeMetrics,
@@ -82,6 +83,15 @@ impl Extension for Exchanges {
 
     fn forget_namespace<'a>(&'a self, namespace: &'a NamespaceName) -> Call<'a, ()> {
         Box::pin(changes::forget_namespace(&self.0, namespace))
+    }
+
+    fn copy_namespace<'a>(
+        &'a self,
+        fence: &'a CopyFence,
+        namespace: &'a NamespaceName,
+        wanted: BTreeMap<Key, Bytes>,
+    ) -> Call<'a, usize> {
+        Box::pin(copy::copy_namespace(&self.0, fence, namespace, wanted))
     }
 
     fn await_topology<'a>(&'a self, request: &'a AwaitTopologyRequest) -> Call<'a, ()> {

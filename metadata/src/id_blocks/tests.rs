@@ -104,3 +104,12 @@ async fn a_damaged_or_used_up_counter_is_refused() {
     store.txn(set((COUNTER_MAX - 3).to_be_bytes().to_vec())).await.expect("set");
     assert!(matches!(ids.next().await, Err(StoreError::Refused(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_block_below_the_lowest_id_is_given_up() {
+    let (_, store) = parts(FaultPlan::default(), 1);
+    let ids = IdBlocks::new(store, keys::counter("producers"), 10, 0);
+    for (lowest, expected) in [(0, 1), (500, 500), (500, 501), (0, 502)] {
+        assert_eq!(ids.next_from(lowest).await.expect("id"), expected);
+    }
+}

@@ -17,6 +17,7 @@ mod kafka_acls;
 mod leftovers;
 mod memory;
 mod metadata_cache;
+mod mirrored;
 mod policies;
 mod policy_cache;
 pub(crate) mod queue_settings;
@@ -56,6 +57,8 @@ pub use coverage::Coverage;
 pub(crate) use leftovers::Leftover;
 pub(crate) use memory::{MetadataCost, MetadataMemory, MetadataReservation};
 pub(crate) use metadata_cache::{Listed, MetadataCache, SubscriptionKey};
+pub(crate) use mirrored::{Contents, PairingEdit, on_standby};
+pub use mirrored::{CopyFence, Imported, Pairings, topics_of_catalog};
 pub use policies::inheriting;
 pub(crate) use policies::{BUILT_IN, ConfiguredPolicies, Effective, Limit, PolicyChange, Scope};
 pub(crate) use policies::{TOPICS_PER_READ, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX};
@@ -111,6 +114,7 @@ pub(crate) struct Catalog {
     /// The same for subscriptions, which have a counter of their own.
     subscribing: Arc<Mutex<()>>,
     reading: Arc<Semaphore>,
+    pairings: Pairings,
 }
 
 /// One page of a listing.
@@ -162,6 +166,7 @@ impl Catalog {
             creating: Arc::default(),
             subscribing: Arc::default(),
             reading: Arc::new(Semaphore::new(READS_MAX)),
+            pairings: Pairings::default(),
         }
     }
 
@@ -266,7 +271,11 @@ impl Catalog {
     /// The next number of a counter, with the transaction that allocates it.
     async fn next_id(&self, counter: &str) -> Result<(u64, Txn), Refusal> {
         let key = keys::counter(counter);
-        let next = self.read(geminga_metadata::next_id(&self.store, &key, self.id_base())).await?;
+        let (lowest, condition) = (counter != TENANTS).then(|| self.lowest_id()).unzip();
+        let next =
+            geminga_metadata::next_id_from(&self.store, &key, self.id_base(), lowest.unwrap_or(0));
+        let mut next = self.read(next).await?;
+        next.txn.compares.extend(condition);
         Ok((next.id, next.txn))
     }
 
@@ -277,15 +286,14 @@ impl Catalog {
         Ok(as_read(key, found.map(|found| found.mod_revision)))
     }
 
-    /// True if the transaction was committed, false if a condition failed. The transaction itself may have caused that, so the
-    /// caller reads again and decides.
-    pub(crate) async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
+    /// As [`Self::commit`], also on standby. If a condition failed, it returns the values of all compared keys.
+    async fn conflict_of(&self, txn: &Txn) -> Result<Option<Vec<Option<KeyValue>>>, Refusal> {
         if !self.may_change() {
             return Err(provisional());
         }
         match timeout(COMMIT_DEADLINE, commit(&self.store, txn, &self.cancel)).await {
-            Ok(Committed::Done(_)) => Ok(true),
-            Ok(Committed::Conflict { .. }) => Ok(false),
+            Ok(Committed::Done(_)) => Ok(None),
+            Ok(Committed::Conflict { found, .. }) => Ok(Some(found)),
             Ok(Committed::Refused(error)) => Err(error.into()),
             Ok(Committed::Undecided | Committed::Doubtful(_)) | Err(_) => Err(Refusal::new(
                 Reason::DeadlineExceeded,

@@ -1,7 +1,10 @@
 //! Policies of the cluster, a tenant, a namespace or a topic. A level inherits each unset field from the level above, and the
 //! cluster from the built-in defaults. All levels of one answer are read at one revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use geminga_managed_ledger::{CompactionPolicy, PolicyKeys};
@@ -11,7 +14,7 @@ use geminga_proto::{
     names::{NamespaceName, TenantName, TopicName},
     policies::{FIELDS, Field},
     reason::Reason,
-    storage::v1::{NamespaceValue, TenantValue, TopicValue},
+    storage::v1::{NamespaceValue, Pairing, TenantValue, TopicValue},
     v1::{BacklogAction, Policies},
 };
 use geminga_runtime::boxed;
@@ -20,7 +23,9 @@ use prost::Message;
 use super::{
     Catalog, Record, TRIES_MAX, Topic, as_read,
     compaction::compaction_policy,
-    contended, put_if_unchanged,
+    contended,
+    mirrored::inherited,
+    put_if_unchanged,
     retention::{default_level, from_stored, has_retention, has_storage_policy, to_stored},
     topics::topic_not_found,
     totals,
@@ -105,6 +110,8 @@ pub(crate) struct ConfiguredPolicies {
     pub is_log: bool,
     /// The topic is on standby, so they delete nothing yet (MR1).
     pub is_standby: bool,
+    /// Of a topic's namespace, as it was stored at the same revision.
+    pub pairing: Option<Arc<Pairing>>,
     /// From the topic's Kafka configuration.
     pub compaction: CompactionPolicy,
     /// The keys of a topic's four levels.
@@ -142,7 +149,7 @@ impl ConfiguredPolicies {
         let height = |limit: Limit| {
             ["topic", "namespace", "tenant", "cluster"]
                 .iter()
-                .position(|level| *level == limit.level)
+                .position(|level| limit.level.ends_with(*level))
         };
         let switch = self.limit("retention_expires_groups").filter(|switch| switch.most == 1);
         self.limit(retention).zip(switch).is_some_and(|(retention, switch)| {
@@ -413,6 +420,8 @@ impl Catalog {
                     Scope::Cluster => levels[3].1 = change.apply(&levels[3].1),
                 }
             }
+            inherited::insert(&mut levels, namespace.inherited.as_ref());
+            let pairing = namespace.pairing.map(Arc::new);
             if id.owner_of_half_log().is_some() {
                 let own = super::half::policies(id, &laid_over(Policies::default(), &levels).0);
                 let (policies, sources) = laid_over(Policies::default(), &[("default", own)]);
@@ -423,7 +432,7 @@ impl Catalog {
                     segments: 1,
                     ..ConfiguredPolicies::default()
                 };
-                return Some(ConfiguredPolicies { read_from, ..set });
+                return Some(ConfiguredPolicies { pairing, read_from, ..set });
             }
             let lowest = lowest_level(&topic, &levels);
             levels.extend(lowest);
@@ -444,6 +453,7 @@ impl Catalog {
                 deleted_below,
                 is_log,
                 is_standby: topic.standby.is_some(),
+                pairing,
                 compaction,
                 read_from,
             };
@@ -528,7 +538,7 @@ impl Catalog {
                 self.tenant(name).await?; // gives the right refusal
                 return Err(contended("the tenant"));
             };
-            levels.push(("tenant", own_of(TenantValue::decode_value(&found)?.policies)));
+            levels.insert(0, ("tenant", own_of(TenantValue::decode_value(&found)?.policies)));
         }
         if let Some(name) = namespace {
             let Some(found) = found.next().flatten() else {
@@ -536,9 +546,9 @@ impl Catalog {
                 return Err(contended("the namespace"));
             };
             let value = NamespaceValue::decode_value(&found)?;
-            levels.push(("namespace", own_of(value.policies)));
+            levels.insert(0, ("namespace", own_of(value.policies)));
+            inherited::insert(&mut levels, value.inherited.as_ref());
         }
-        levels.reverse();
         if let Some((name, _)) = topic {
             let found = found.next().flatten().ok_or_else(|| topic_not_found(name))?;
             let topic = TopicValue::decode_value(&found)?;

@@ -9,14 +9,15 @@ use geminga_metadata::{
 };
 use geminga_proto::{
     names::{NamespaceName, TenantName, TopicName},
-    storage::v1::{KafkaAcl, NamespaceValue, TenantValue},
+    storage::v1::{InheritedPolicies, KafkaAcl, NamespaceValue, TenantValue},
     v1::Policies,
 };
 use geminga_runtime::{boxed, counts::GlobalRwLock, tasks::Tasks, watch};
 use tokio::time::timeout;
 
 use super::{
-    Catalog, ConfiguredPolicies, MetadataCache, Record, Scope,
+    Catalog, ConfiguredPolicies, MetadataCache, Pairings, Record, Scope,
+    mirrored::inherited,
     policies::{decode, laid_over, own_of},
 };
 use crate::{
@@ -31,14 +32,22 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// When cluster, tenant, namespace and topic were last changed, as last seen.
 pub(crate) type Hint = [Option<Revision>; 4];
 
-type Decode = fn(&KeyValue) -> Option<(Policies, Vec<KafkaAcl>)>;
+type Decode = fn(&KeyValue) -> Option<Level>;
 
+#[derive(Default)]
 struct Level {
     /// None for a cluster whose policies were never set.
     revision: Option<Revision>,
     /// None if the record cannot be read.
     policies: Option<Policies>,
     kafka_acls: Option<Arc<[KafkaAcl]>>,
+    inherited: Option<Box<InheritedPolicies>>,
+}
+
+impl Level {
+    fn of(policies: Policies) -> Self {
+        Self { policies: Some(policies), ..Self::default() }
+    }
 }
 
 /// Clones share it.
@@ -60,22 +69,32 @@ impl PolicyCache {
         Self { version: watch::Sender::new(0), levels: Arc::default() }
     }
 
-    /// Starts the watches; they end with `tasks`.
-    pub(crate) fn start(&self, store: &SharedStore, tasks: &Tasks) {
+    /// Starts the watches, which also keep `pairings` current. They end with `tasks`.
+    pub(crate) fn start(&self, store: &SharedStore, pairings: &Pairings, tasks: &Tasks) {
         let follow = |name: &'static str, prefix: Key, decode: Decode| {
             let (range, this) = (prefix.clone(), self.clone());
-            let apply = move |seen: Seen<'_>| this.apply(&range, decode, seen);
+            let pairings = (prefix == keys::namespaces()).then(|| pairings.clone());
+            let apply = move |seen: Seen<'_>| {
+                if let Some(pairings) = &pairings {
+                    pairings.apply(&seen);
+                }
+                this.apply(&range, decode, seen);
+            };
             tasks.spawn(name, store_watch::follow(store.clone(), prefix, apply));
         };
         follow("tenant watch", keys::tenants(), |item| {
-            Some((own_of(TenantValue::decode_value(item).ok()?.policies), Vec::new()))
+            Some(Level::of(own_of(TenantValue::decode_value(item).ok()?.policies)))
         });
         follow("namespace watch", keys::namespaces(), |item| {
             let value = NamespaceValue::decode_value(item).ok()?;
-            Some((own_of(value.policies), value.kafka_acls))
+            Some(Level {
+                kafka_acls: Some(value.kafka_acls.into()),
+                inherited: value.inherited.map(Box::new),
+                ..Level::of(own_of(value.policies))
+            })
         });
         follow("cluster policy watch", keys::cluster_policies(), |item| {
-            Some((decode(&item.key, item.value.clone()).ok()?, Vec::new()))
+            Some(Level::of(decode(&item.key, item.value.clone()).ok()?))
         });
     }
 
@@ -96,13 +115,27 @@ impl PolicyCache {
     pub(crate) fn cached(&self, namespace: Option<&NamespaceName>) -> Option<ConfiguredPolicies> {
         let own = |key: Key| self.levels.read().get(&key)?.policies;
         let unset = Policies::default();
-        let (namespace, tenant) = match namespace {
-            Some(name) => (own(keys::namespace(name))?, own(keys::tenant(name.tenant()))?),
-            None => (unset, unset),
+        let with_inherited = |key: Key| {
+            self.levels
+                .read()
+                .get(&key)
+                .and_then(|level| Some((level.policies?, level.inherited.clone())))
+        };
+        let ((namespace, of_source), tenant) = match namespace {
+            Some(name) => {
+                (with_inherited(keys::namespace(name))?, own(keys::tenant(name.tenant()))?)
+            }
+            None => ((unset, None), unset),
         };
         let cluster = own(keys::cluster_policies())?;
         let levels = [("namespace", namespace), ("tenant", tenant), ("cluster", cluster)];
-        let (policies, sources) = laid_over(unset, &levels);
+        let (policies, sources) = if of_source.is_some() {
+            let mut levels = levels.to_vec();
+            inherited::insert(&mut levels, of_source.as_deref());
+            laid_over(unset, &levels)
+        } else {
+            laid_over(unset, &levels)
+        };
         Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
     }
 
@@ -198,9 +231,9 @@ impl PolicyCache {
     }
 
     fn apply(&self, prefix: &Key, decode: Decode, seen: Seen<'_>) {
-        let level = |item: &KeyValue| {
-            let (policies, acls) = decode(item).unzip();
-            Level { revision: Some(item.mod_revision), policies, kafka_acls: acls.map(Arc::from) }
+        let level = |item: &KeyValue| Level {
+            revision: Some(item.mod_revision),
+            ..decode(item).unwrap_or_default()
         };
         let mut levels = self.levels.write();
         match seen {
@@ -218,9 +251,7 @@ impl PolicyCache {
             }
         }
         if *prefix == keys::cluster_policies() {
-            let unset =
-                Level { revision: None, policies: Some(Policies::default()), kafka_acls: None };
-            levels.entry(prefix.clone()).or_insert(unset);
+            levels.entry(prefix.clone()).or_insert_with(|| Level::of(Policies::default()));
         }
         drop(levels);
         self.version.send_modify(|version| *version += 1);

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use geminga_metadata::KeyValue;
 use geminga_proto::storage::v1::{
-    ActiveTopic, Available, Broker, Claim, Cookie, Draining, ListValue, NamespaceValue, Pins,
-    SubscriptionValue, TenantValue, TopicName, TopicValue,
+    ActiveTopic, Available, Broker, Claim, Cookie, Draining, ListValue, NamespaceValue,
+    PairedNamespaces, Pins, SubscriptionValue, TenantValue, TopicName, TopicValue,
 };
 use prost::Message;
 
@@ -69,6 +69,7 @@ records!(
     Broker,
     Claim,
     Draining,
+    PairedNamespaces,
     Pins,
     ActiveTopic,
     Available,

@@ -147,7 +147,7 @@ impl Catalog {
     /// and the child's ledger list, unless the topic has changed since it was read.
     ///
     /// # Errors
-    /// An error of the metadata store.
+    /// STANDBY; an error of the metadata store.
     pub(crate) async fn plan_split(
         &self,
         topic: Topic,
@@ -156,11 +156,15 @@ impl Catalog {
         let child = SegmentId { topic: topic.id, segment: topic.segments.len() as u32 };
         let (key, list) = (keys::topic(topic.id), keys::segment_list(child));
         let txn = Txn::new().when(Compare::ModRevision(key.clone(), topic.revision));
+        let wanted = [list.clone(), keys::paired()];
+        let (_, found) = self.read(self.store.get_many(&wanted)).await?;
+        self.note_paired(found[1].as_ref())?;
         // A creation that failed may have left an unused list. No list is ever overwritten.
-        let txn = match self.read(self.store.get(&list)).await?.1 {
+        let txn = match &found[0] {
             Some(found) => txn.when(Compare::ModRevision(list, found.mod_revision)),
             None => txn.when(Compare::Absent(list)).then((self.initial_list)(child)),
         };
+        let txn = self.while_writable(txn).await?;
         Ok(move |cut: Offset| txn.then(put(key, &topic.with_split(at, cut).value())))
     }
 }

@@ -26,26 +26,26 @@ fn tenant(name: &str) -> TenantName {
     TenantName::parse(name).expect("valid")
 }
 
-fn namespace(name: &str) -> NamespaceName {
+pub(super) fn namespace(name: &str) -> NamespaceName {
     NamespaceName::parse(name).expect("valid")
 }
 
-fn topic(name: &str) -> TopicName {
+pub(super) fn topic(name: &str) -> TopicName {
     TopicName::parse(name).expect("valid")
 }
 
-fn sub(name: &str) -> SubscriptionName {
+pub(super) fn sub(name: &str) -> SubscriptionName {
     SubscriptionName::parse(name).expect("valid")
 }
 
-async fn with_namespace() -> Catalog {
+pub(super) async fn with_namespace() -> Catalog {
     let catalog = catalog();
     catalog.create_tenant(&tenant("a")).await.expect("created");
     catalog.create_namespace(&namespace("a/b"), None).await.expect("created");
     catalog
 }
 
-fn reason<T: std::fmt::Debug>(result: Result<T, Refusal>) -> Reason {
+pub(super) fn reason<T: std::fmt::Debug>(result: Result<T, Refusal>) -> Reason {
     result.expect_err("refused").reason
 }
 

@@ -643,12 +643,22 @@ impl Catalog {
         Err(contended("the topic"))
     }
 
-    /// Removes the last keys of a topic whose segments are gone.
+    /// Removes the last keys of a topic whose segments are gone, also on standby.
     ///
     /// # Errors
     /// An error of the metadata store.
     #[boxed]
     pub(crate) async fn remove_topic(&self, topic: &Topic) -> Result<(), Refusal> {
+        let mut is_same = Compare::Present(keys::topic(topic.id));
+        // A mirror may bring the id back (SB10).
+        if self.pairings.get(topic.name.namespace()).is_some() {
+            match self.read(self.store.get(&keys::topic(topic.id))).await?.1 {
+                Some(found) if TopicValue::decode_value(&found)?.deleting => {
+                    is_same = Compare::CreateRevision(found.key, found.create_revision);
+                }
+                _ => return Ok(()),
+            }
+        }
         let names = self.scan(keys::subscriptions_of(topic.id), name_in).await?;
         let mut left: Vec<_> =
             names.iter().map(|name| keys::subscription(topic.id, name)).collect();
@@ -661,14 +671,14 @@ impl Catalog {
             matches!(keys::parse(key), Some(ParsedKey::SegmentList(id)) if topic.segment(id.segment).is_err())
         }));
         for some in left.chunks(KEYS_PER_TXN) {
-            let txn = Txn::new().when(Compare::Present(keys::topic(topic.id)));
-            self.commit(&some.iter().cloned().map(Op::Delete).fold(txn, Txn::then)).await?;
+            let txn = Txn::new().when(is_same.clone());
+            self.conflict_of(&some.iter().cloned().map(Op::Delete).fold(txn, Txn::then)).await?;
         }
         let txn = Txn::new()
-            .when(Compare::Present(keys::topic(topic.id)))
+            .when(is_same)
             .then(Op::Delete(keys::topic(topic.id)))
             .then(Op::Delete(keys::topic_name(&topic.name)));
-        self.commit(&txn).await?; // a conflict: another caller removed it
+        self.conflict_of(&txn).await?; // a conflict: another caller removed it
         Ok(())
     }
 }

@@ -13,12 +13,14 @@
 //! | other brokers | `brokers` | [`CoreAccess::registered_brokers`], [`CoreAccess::await_topology`] |
 //! | store and count messages | `queues` | [`CoreAccess::forward`], [`CoreAccess::count_waiting`] |
 //! | copy another cluster's topics, for `geminga-mirror` | `standby`, `copier` | [`CoreAccess::create_standby`], [`CoreAccess::copier`], [`CoreAccess::promote`] |
+//! | pair namespaces with another cluster, and copy their catalog | `pairing` | [`CoreAccess::change_pairings`], [`CoreAccess::import_catalog`] |
 
 mod access;
 mod admission;
 mod brokers;
 mod copier;
 mod metadata;
+mod pairing;
 mod queues;
 mod secrets;
 mod standby;
@@ -31,6 +33,7 @@ pub use self::{
 };
 pub use crate::{
     auth::{Authorized, Needs},
+    catalog::{CopyFence, Imported, Pairings, topics_of_catalog},
     errors::newer,
     hooks::{Extension, Letter, Letters, RoutedLetter, Routes},
     store_watch::{Seen, follow, read_all},

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use geminga_managed_ledger::{ManagedLedgers, salvage::Unlisted};
-use geminga_metadata::{Compare, Op, SharedStore, StoreError, Txn, keys};
+use geminga_metadata::{Compare, ID_RANGE, Op, SharedStore, StoreError, Txn, keys};
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     key_hash::equal_ranges,
@@ -39,37 +39,46 @@ pub(super) async fn make_topics(
         }
         let Some((owner, owner_name)) = topic.owner_of_half_log().zip(name.owner_of_half_log())
         else {
-            if is_new(topic) && make_unless_replaced(store, topic, &name, birth, &ranges).await? {
-                made.push(name.to_string());
+            if is_new(topic) {
+                made.extend(make_unless_replaced(store, topic, &name, birth, &ranges).await?);
             }
             continue;
         };
         // A hidden topic has a higher id than its owner, so an owner that is still missing has no ledger that records its layout.
         if store.get(&keys::topic(owner)).await?.1.is_none() {
             let whole = segments_of(&equal_ranges(1));
-            if !(is_new(owner)
-                && make_unless_replaced(store, owner, &owner_name, birth, &whole).await?)
-            {
+            if !is_new(owner) {
                 continue;
             }
-            made.push(owner_name.to_string());
+            let named = make_unless_replaced(store, owner, &owner_name, birth, &whole).await?;
+            let Some(named) = named else { continue };
+            made.push(named);
         }
         make_topic(store, topic, &name, birth, &ranges).await?;
     }
     Ok(made)
 }
 
-/// False if the topic was deleted, and its name given to another one.
+/// Returns the name that it has got. None if the topic was deleted, and its name given to another one.
 async fn make_unless_replaced(
     store: &SharedStore,
     topic: TopicId,
     name: &TopicName,
     birth: &storage::Birth,
     ranges: &[storage::topic_value::Segment],
-) -> Result<bool, RestoreError> {
+) -> Result<Option<String>, RestoreError> {
     let before = topic_named(store, name).await?;
+    // The ids of two paired clusters do not show which topic has replaced the other, so both are kept (SB10).
+    let range = |id: TopicId| id.0 % (1 << 56) / ID_RANGE;
+    if before
+        .is_some_and(|before| range(before) != range(topic) && range(before).min(range(topic)) > 0)
+        && let Ok(other) = TopicName::parse(&format!("{name}-{topic}"))
+    {
+        make_topic(store, topic, &other, birth, ranges).await?;
+        return Ok(Some(other.to_string()));
+    }
     if before.is_some_and(|before| before > topic) {
-        return Ok(false);
+        return Ok(None);
     }
     make_topic(store, topic, name, birth, ranges).await?;
     if let Some(before) = before.filter(|before| *before != topic) {
@@ -77,7 +86,7 @@ async fn make_unless_replaced(
             forget_topic(store, gone).await?;
         }
     }
-    Ok(true)
+    Ok(Some(name.to_string()))
 }
 
 /// The topic's segments, as the header entry of one of their ledgers records them.
@@ -284,6 +293,20 @@ mod tests {
         let there =
             async |id| store.get(&keys::topic(TopicId(id))).await.expect("read").1.is_some();
         assert!(there(2).await && !there(1).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn topics_of_one_name_from_two_paired_clusters_are_both_kept() {
+        let store = made().await;
+        for (topic, expected) in [(2 * ID_RANGE, "a/b/t"), (ID_RANGE, "a/b/t-4294967296")] {
+            let (topic_name, last_hash) = ("a/b/t".to_owned(), u32::MAX);
+            let birth = storage::Birth { topic, topic_name, last_hash, ..Default::default() };
+            let segment = SegmentId { topic: TopicId(topic), segment: 0 };
+            let ledgers =
+                BTreeMap::from([(segment, vec![Unlisted { id: LedgerId(topic), birth }])]);
+            assert_eq!(make_topics(&store, |_| true, &ledgers).await.expect("made"), [expected]);
+        }
+        assert_eq!(read_all(&store, &keys::topics()).await.expect("read").1.len(), 2);
     }
 
     #[tokio::test(start_paused = true)]

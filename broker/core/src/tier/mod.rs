@@ -14,16 +14,14 @@ mod policies;
 mod sweep;
 pub(crate) mod usage;
 
-use geminga_metadata::SharedStore;
 use geminga_runtime::tasks::Tasks;
 
 pub(crate) use self::policies::tell as apply_policies;
 use crate::context::SharedContext;
 
 /// Starts all; they end with `tasks`.
-pub(crate) fn start(shared: &SharedContext, store: &SharedStore, tasks: &Tasks) {
+pub(crate) fn start(shared: &SharedContext, tasks: &Tasks) {
     let levels = shared.services.policies.clone();
-    levels.start(store, tasks);
     tasks.spawn("abandoned topics", abandoned::run_checks(shared.clone()));
     tasks.spawn("policy keeper", policies::keep(shared.clone(), levels));
     tasks.spawn("object sweep", sweep::keep_sweeping(shared.clone()));

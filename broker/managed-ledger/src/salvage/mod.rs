@@ -38,7 +38,9 @@ use geminga_ledger::{
     bookie_rpc::{BookieRpc, SharedBookies},
     ensemble::Available,
 };
-use geminga_metadata::{Op, RangeRequest, RetiredIds, SharedStore, StoreError, Txn, keys};
+use geminga_metadata::{
+    ID_RANGE, Op, RangeRequest, RetiredIds, SharedStore, StoreError, Txn, keys,
+};
 use geminga_proto::{
     ids::{EntryId, Incarnation, LedgerId, SegmentId, SubscriptionId, TopicId, generation_base_64},
     storage::v1::{self as wire, birth::Log},
@@ -182,8 +184,8 @@ pub struct Salvage {
     holdings: Holdings,
     /// The ledgers that the restored store knows for each segment, including those in index ledgers.
     recorded: BTreeMap<SegmentId, Vec<LedgerId>>,
-    /// The backup knows all topics below this number.
-    next_topic: u64,
+    /// The backup knows all topics with these numbers.
+    known_topics: std::ops::Range<u64>,
     /// Topics with something in cold storage.
     offloaded: BTreeSet<TopicId>,
     handles: BTreeMap<Incarnation, Arc<dyn BookieRpc>>,
@@ -262,6 +264,9 @@ impl Salvage {
         let counter = parts.store.get(&keys::counter("topics")).await?.1;
         let next_topic = counter.and_then(|found| <[u8; 8]>::try_from(&found.value[..]).ok());
         let next_topic = next_topic.map_or(1, u64::from_be_bytes);
+        // Outside its own range, a paired cluster gets topics from the other one, in any order (SB10).
+        let is_paired = parts.store.get(&keys::paired()).await?.1.is_some();
+        let first_topic = if is_paired { (next_topic / ID_RANGE).max(1) * ID_RANGE } else { 0 };
         let offloaded = match &parts.cold {
             Some(cold) => cold.folders("").await?.iter().filter_map(|name| topic(name)).collect(),
             None => BTreeSet::new(),
@@ -271,7 +276,7 @@ impl Salvage {
             there,
             holdings,
             recorded,
-            next_topic,
+            known_topics: first_topic..next_topic,
             offloaded,
             handles,
             dropped_since_backup,
@@ -285,10 +290,10 @@ impl Salvage {
         self.has_uncounted_loss
     }
 
-    /// Whether the topic was created after the backup. A topic that is older and unknown was deleted.
+    /// Whether the topic may have been created after the backup. A topic that is older and unknown was deleted.
     #[must_use]
     pub fn is_new_topic(&self, topic: TopicId) -> bool {
-        topic.0 - generation_base_64((topic.0 >> 56) as u8) >= self.next_topic
+        !self.known_topics.contains(&(topic.0 - generation_base_64((topic.0 >> 56) as u8)))
     }
 
     /// Ledgers that bookies hold and the store does not know, grouped by their owner; and the number of those that name no owner.

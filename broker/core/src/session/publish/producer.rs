@@ -155,7 +155,7 @@ impl Session {
                 "no grant lets this client publish",
             ));
         }
-        Ok(ids.0.next().await?)
+        Ok(ids.0.next_from(self.shared.catalog.lowest_producer_id()).await?)
     }
 
     /// Waits until a request of this size fits the budgets. A protocol calls this before it reads the request's body.
