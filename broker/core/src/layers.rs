@@ -58,6 +58,7 @@ const ORDER: &[&str] = &[
     "tier",
     "backups",
     "unloading",
+    "standby",
     "segments",
     "session",
     "work",

@@ -35,6 +35,7 @@
 //! work                                          a worker's stream, on top of consume streams
 //! session                                       the interface for protocols
 //! segments                                      a segment's owner answers other brokers
+//! standby                                       entries, cursors and roles for a mirror between clusters
 //! admin   discovery   tier   backups unloading  administration and background tasks
 //! balancer                                      load balancing between brokers
 //! console   half   messages                     statistics, search and replay; half messages; single messages
@@ -93,6 +94,7 @@ mod services;
 mod session;
 mod shared_result;
 mod spans;
+mod standby;
 mod start;
 mod storage_errors;
 mod store_watch;

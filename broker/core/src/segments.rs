@@ -36,7 +36,7 @@ use crate::{
     ownership::{Callers, make_cursor},
     publish,
     relay::{OwnerCall, REQUESTS_AT_ONCE, Steps, calls, ends, in_steps, walk_here, write_outcome},
-    schemas, storage_errors, subscription, tier, unloading,
+    schemas, standby, storage_errors, subscription, tier, unloading,
 };
 
 /// A move waits this long for the next owner to prepare; the old owner serves meanwhile.
@@ -91,6 +91,11 @@ async fn performed(
         Take => ownership.take(id),
         Unload => ownership.unload(id).await?,
         Transaction => Box::pin(crate::transactions::serve(context, id, call)).await?,
+        AwaitPairings => crate::transactions::await_pairings(context, call).await?,
+        Align => standby::align::here(context, id, call.phase).await?,
+        Follow => standby::follow::here(context, call).await,
+        ReadState => standby::states::read_here(context, id, call).await?,
+        StoreState => standby::states::store_here(context, id, call).await?,
         Describe => Some(match ownership.loaded(id) {
             Some(segment) => describe::segment_state(&segment),
             None => SegmentState { segment: id.segment, ..SegmentState::default() },

@@ -1,12 +1,13 @@
-//! Appends another cluster's batches to a segment on standby, at their own offsets (MR2, MR3).
+//! Appends another cluster's batches to a segment on standby, at their own offsets (MR2, MR3, SB3).
 
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use geminga_managed_ledger::{Outcome, PublishError, Stored, StoredBatch};
+use geminga_managed_ledger::{Outcome, PublishError, Stored, StoredBatch, copied_batch};
 use geminga_proto::{
     ids::{Offset, SegmentId},
+    internal::v1::{FollowPosition, FollowedEntries},
     reason::Reason,
 };
 use geminga_records::kafka::{BYTES_MAX, Batch, Unfit, as_copy};
@@ -44,6 +45,10 @@ impl std::fmt::Debug for Copier {
     }
 }
 
+/// A [`Copier`] for the entries of another Geminga cluster, which it stores unchanged.
+#[derive(Debug)]
+pub struct EntryCopier(Copier);
+
 impl CoreAccess {
     /// Loads the segment.
     ///
@@ -58,6 +63,15 @@ impl CoreAccess {
         }
         let (next, stream) = (segment.ledger().next_offset(), segment.count_reader());
         Ok(Copier { shared, segment, next, queued: VecDeque::new(), _stream: stream })
+    }
+
+    /// Loads a segment of a namespace on standby.
+    ///
+    /// # Errors
+    /// As [`Self::copier`].
+    #[boxed]
+    pub async fn entry_copier(&self, id: SegmentId) -> Result<EntryCopier, Refusal> {
+        self.copier(id).await.map(EntryCopier)
     }
 
     /// Waits for the memory of a source's response. All mirrors together count as one tenant. Cancel-safe.
@@ -182,6 +196,51 @@ impl Copier {
         self.queued.push_back(outcome);
         self.next = end;
         Ok(())
+    }
+}
+
+impl EntryCopier {
+    /// As [`Copier::next_offset`].
+    #[must_use]
+    pub fn next_offset(&self) -> u64 {
+        self.0.next_offset()
+    }
+
+    /// As [`Copier::is_current`].
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.0.is_current()
+    }
+
+    /// The durable end, with the last batch before it.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    #[boxed]
+    pub async fn position(&self) -> Result<FollowPosition, Refusal> {
+        let found = self.0.segment.ledger().position_of_copy().await;
+        found.map_err(|error| storage_errors::of_read(&error))
+    }
+
+    /// Queues the entries. The log refuses those that do not continue it.
+    ///
+    /// # Errors
+    /// STORAGE_QUOTA; an entry is damaged; those of [`Copier::stored`].
+    pub fn append(&mut self, followed: FollowedEntries) -> Call<'_, ()> {
+        let copier = &mut self.0;
+        Box::pin(async move {
+            copier.shared.services.totals.check_storage(copier.segment.topic().namespace().tenant())?;
+            for entry in followed.entries {
+                let batch = copied_batch(entry).map_err(|error| refusal(&error))?;
+                copier.queue(batch).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// As [`Copier::stored`].
+    pub fn stored(&mut self) -> Call<'static, u64> {
+        self.0.stored()
     }
 }
 

@@ -12,6 +12,7 @@
 //! | the metadata store and the catalog | `metadata` | [`CoreAccess::commit`], [`follow`], [`CoreAccess::find_topic`] |
 //! | other brokers | `brokers` | [`CoreAccess::registered_brokers`], [`CoreAccess::await_topology`] |
 //! | store and count messages | `queues` | [`CoreAccess::forward`], [`CoreAccess::count_waiting`] |
+//! | read and write the segments of a mirrored namespace | `owners`, `copier` | [`CoreAccess::follow_entries`], [`CoreAccess::entry_copier`], [`CoreAccess::align_segments`] |
 //! | copy another cluster's topics, for `geminga-mirror` | `standby`, `copier` | [`CoreAccess::create_standby`], [`CoreAccess::copier`], [`CoreAccess::promote`] |
 //! | pair namespaces with another cluster, and copy their catalog | `pairing` | [`CoreAccess::change_pairings`], [`CoreAccess::import_catalog`] |
 
@@ -21,6 +22,7 @@ mod brokers;
 mod copier;
 mod metadata;
 mod pairing;
+mod owners;
 mod queues;
 mod secrets;
 mod standby;
@@ -28,7 +30,7 @@ mod standby;
 pub use self::{
     admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},
     brokers::PresentPeriod,
-    copier::Copier,
+    copier::{Copier, EntryCopier},
     standby::{CopiedCommit, GroupCopy},
 };
 pub use crate::{

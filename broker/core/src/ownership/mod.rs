@@ -10,6 +10,7 @@
 //! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; memory: charges loaded segments to tenants
 //! unload      removes segments from memory; unloaded: their summaries, and the times of their next loads
+//! align       gives segments the role of their namespace in a mirror (SB2)
 //! clients     tells a segment's log that it has clients, so that its ledgers stay open
 //! cut_off     decides when a broker that is cut off steps aside (pure); step_aside carries that out (O8)
 //! balance     chooses bundles for other brokers (pure); moves hands them over
@@ -19,6 +20,7 @@
 //! use, one load at a time, and returns the loaded segment until that is fenced or moved, or its topic is deleted.
 //! [`Ownership::find`] instead locates a segment, for callers that can be redirected.
 
+mod align;
 mod anonymous;
 mod balance;
 mod claims;
@@ -41,6 +43,7 @@ mod registry;
 mod repair;
 mod segment;
 mod standby;
+mod state_parts;
 mod step_aside;
 mod summary;
 mod turns;
@@ -254,6 +257,7 @@ impl Ownership {
         tasks.spawn("segment clients", this.clone().report_streams());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
+        tasks.spawn("segment roles", this.clone().follow_pairings());
         tasks.spawn("backlog metric", this.clone().watch_backlog());
         this
     }
@@ -553,9 +557,11 @@ impl Ownership {
                 tracing::warn!(topic = %id.topic, segment = id.segment, %refusal, "failed to load a segment");
             }
         }
-        let served = result.is_ok();
+        let served = result.as_ref().ok().cloned();
         self.inner.registry.loaded_with(id, result);
-        if served {
+        if let Some(segment) = served {
+            // The record may have changed since the load read it.
+            self.align_if_behind(&segment);
             self.inner.loads.send_modify(|loads| *loads += 1);
         }
     }
@@ -595,16 +601,7 @@ impl Ownership {
         memory: Option<MemoryCharge>,
     ) -> Result<Arc<Segment>, Refusal> {
         let parts = &self.inner.parts;
-        let named = [(topic.id, topic.name.clone())];
-        let policies = async {
-            match has_policies(id, &topic.name) {
-                true => parts.catalog.configured_policies_of(&named).await,
-                false => Ok(Vec::new()),
-            }
-        };
-        let loading = parts.managed.load(id, claim, topic.origin_of(id.segment));
-        let (loaded, policies) = futures::future::join(loading, policies).await;
-        let ledger = loaded.map_err(|error| self.load_refused(id, &error))?;
+        let align::Aligned { ledger, policies, subscriptions } = self.load_aligned(id, topic, claim).await?;
         ledger.delete_below(topic.deleted_below(id.segment));
         if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
             ledger.delete_below(ledger.first_offset_at_upgrade());
@@ -616,9 +613,8 @@ impl Ownership {
             segment.ledger().set_standby(true);
             self.follow_promotion(&segment).await?;
         }
-        let policies = policies?.pop().flatten();
         // Missing cursors are created before the segment is served, and before a policy trims it (C6).
-        cursors::restore(&parts.catalog, &segment).await?;
+        cursors::restore(&parts.catalog, &segment, subscriptions).await?;
         // The policy keeper comes later than the first batch, which the limits and quotas bind too.
         let cluster = parts.catalog.cluster();
         (parts.apply_policies)(

@@ -207,6 +207,18 @@ impl Registry {
         is_idle
     }
 
+    /// Takes a segment out of service, unless that has happened. Requests wait for the caller's load.
+    pub(super) fn begin_reload(&self, old: &Arc<Segment>) -> bool {
+        let mut slots = self.slots.write();
+        let Some(slot) = slots.get_mut(&old.id()) else { return false };
+        let is_served = matches!(&slot.state, State::Served { segment, .. } if Arc::ptr_eq(segment, old));
+        if is_served {
+            *slot = Slot { state: State::Loading(watch::Sender::new(None)), failures: 0 };
+            self.note_removal(old.id());
+        }
+        is_served
+    }
+
     /// True if a request waits, so that the caller must load the segment.
     pub(super) fn end_unload(&self, id: SegmentId) -> bool {
         let mut slots = self.slots.write();

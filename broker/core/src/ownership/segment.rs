@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::{
     anonymous::Anonymous, deliveries::Deliveries, fetch_starts::FetchStarts,
     invalid_sends::InvalidSends, key_state::KeyState, memory::MemoryCharge,
-    participation::Participation, unloaded::UnloadedSegments, unordered::UnorderedClients,
+    participation::Participation, state_parts::StateParts, unloaded::UnloadedSegments, unordered::UnorderedClients,
 };
 use crate::{
     catalog::{Subscription, queue_settings},
@@ -65,6 +65,7 @@ pub(crate) struct Segment {
     /// The highest layout epoch that this broker has begun a split of the segment for, whatever its outcome.
     split_begun: AtomicU64,
     participation: Participation,
+    pub(crate) state_parts: Mutex<StateParts>,
     ended: watch::Sender<Option<Refusal>>,
     /// Number of publish streams on the segment.
     streams: watch::Sender<usize>,
@@ -167,6 +168,7 @@ impl Segment {
             unordered: known.as_ref().and_then(|it| it.unordered.clone()).unwrap_or_default(),
             split_begun: AtomicU64::new(0),
             participation: Participation::default(),
+            state_parts: Mutex::default(),
             ended: watch::Sender::new(None),
             streams: watch::Sender::new(0),
             readers: Arc::default(),
@@ -306,8 +308,11 @@ impl Segment {
         &self.fetch_starts
     }
 
-    /// The temporary subscriptions that have no consumer on this segment.
+    /// The temporary subscriptions that have no consumer on this segment. On standby they may have some at the source.
     pub(crate) fn unused_temporary(&self) -> Vec<SubscriptionName> {
+        if self.is_standby() {
+            return Vec::new();
+        }
         let temporary = self.temporary.lock().clone();
         let is_unused =
             |id: &SubscriptionId| self.dispatchers.seen(*id).is_none_or(|seen| seen.consumers == 0);

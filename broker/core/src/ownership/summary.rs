@@ -13,6 +13,7 @@ impl Segment {
         let (stats, compaction) = (self.ledger().stats(), self.ledger().compaction());
         SegmentSummary {
             epoch: self.epoch().0,
+            phase: self.ledger().role().phase,
             first_offset: stats.first_offset.0,
             next_offset: stats.next_offset.0,
             stored_bytes: stats.stored_bytes,

@@ -46,8 +46,8 @@ macro_rules! owner_calls {
 
 owner_calls! {
     empty {
-        AppendSchemas, CountLetter, Cover, Delete, DeleteIfUnused, Expect, NoteChosen, Recall, RemoveCursor,
-        SettingsChanged, StoreReplayed, StoreRouted, Take, Uncover, Unload
+        Align, AppendSchemas, AwaitPairings, CountLetter, Cover, Delete, DeleteIfUnused, Expect, NoteChosen, Recall, RemoveCursor,
+        SettingsChanged, StoreReplayed, StoreRouted, StoreState, Take, Uncover, Unload
     }
     field {
         CancelDelayed(CancelDelayed) => u64 = cancelled;
@@ -57,6 +57,7 @@ owner_calls! {
         Describe(Describe) => Option<admin::SegmentState> = state;
         Explain(ExplainSegment) => Option<SegmentExplained> = explained;
         FindNativeKeys(FindNativeKeys) => internal::FoundKeys = found_keys.unwrap_or_default();
+        Follow(internal::FollowRequest) => Vec<internal::FollowedEntries> = followed;
         Half(HalfCall) => internal::HalfReply = half.unwrap_or_default();
         InspectMessage(InspectMessage) => Vec<internal::InspectedMessage> = inspected;
         ListDelayed(ListDelayed) => admin::ListDelayedResponse = delayed.unwrap_or_default();
@@ -67,6 +68,7 @@ owner_calls! {
         ReadEnd(ReadEnd) => u64 = log_end;
         ReadProducers(ReadProducers) => Vec<internal::ProducerStored> = producers;
         ReadSchemas(ReadSchemas) => internal::SchemaEntries = schemas.unwrap_or_default();
+        ReadState(ReadState) => Vec<internal::SegmentState> = copied_states;
         Scheduled(Scheduled) => u64 = scheduled_offset;
         SkipOffsets(SkipOffsets) => u64 = mark_delete_next;
         SplitAt(SplitAt) => Vec<admin::UnorderedClient> = unordered;

@@ -37,7 +37,7 @@ pub(crate) async fn follow(
         return Ok(());
     }
     segment.name_subscription(found);
-    if letters.waiting || is_always_on(&found.queue) {
+    if (letters.waiting || is_always_on(&found.queue)) && !segment.is_standby() {
         start::send(shared, segment, found, Command::Resume).await?;
     }
     Ok(())
@@ -86,7 +86,7 @@ pub(crate) async fn keep_running(shared: SharedContext) {
             for (id, known) in segment.known_subscriptions() {
                 let has_letters = segment.ledger().dead_letters(id).is_some_and(|one| one.waiting);
                 let must_start =
-                    (has_letters || known.is_always_on) && !segment.dispatchers().runs(id);
+                    (has_letters || known.is_always_on) && !segment.dispatchers().runs(id) && !segment.is_standby();
                 // A change during the segment's load reached neither the load nor the segment.
                 let name = &known.name;
                 let is_behind =

@@ -18,6 +18,7 @@ use crate::{
 ///
 /// # Errors
 /// SUBSCRIPTION_NOT_FOUND when it has no cursor here, or was just found unused; then BUSY for a consumer that may create it.
+/// STANDBY, where no dispatcher runs (SB1).
 pub(super) async fn send(
     shared: &SharedContext,
     segment: &Arc<Segment>,
@@ -79,6 +80,7 @@ fn start(
     subscription: &Subscription,
     starting: Starting,
 ) -> Result<(), Refusal> {
+    segment.check_writable()?;
     let Starting { commands, settings, seen, deleted } = starting;
     let parts = (seen, deleted, settings);
     let dispatcher =

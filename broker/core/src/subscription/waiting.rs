@@ -88,6 +88,11 @@ pub(crate) async fn count_waiting_here(
     asked: &CountWaiting,
 ) -> Result<Waiting, Refusal> {
     let subscription = here(shared, segment, &asked.name).await?;
+    if segment.is_standby() {
+        let backlog = segment.backlog(subscription.id);
+        let messages = backlog.map_or(0, |(all, delayed)| all.messages.saturating_sub(delayed));
+        return Ok(Waiting { messages, held: 0, consumers: 0 });
+    }
     if asked.is_use && subscription.queue.expires_ms > 0 {
         open_cursor(&shared.catalog, segment, &subscription).await?;
         start::send(shared, segment, &subscription, Command::NoteUse).await?;

@@ -58,6 +58,9 @@ async fn delete_if_abandoned(shared: &SharedContext, id: SegmentId) -> Result<()
         return Ok(());
     }
     let Some(topic) = catalog.topic_by_id(id.topic).await? else { return Ok(()) };
+    if catalog.pairings().is_standby(topic.name.namespace()) {
+        return Ok(());
+    }
     let mark = async {
         match ownership.managed().while_empty(id).await? {
             Some(is_empty) => {

@@ -188,11 +188,21 @@ pub(crate) fn tell(
     });
     let is_standby = set.is_some_and(|set| set.is_standby);
     let policy = if keeps_all || is_standby { policy.map(TierPolicy::keeping_all) } else { policy };
-    set_policy(segment, policy);
+    let mirror_hold_ms = set.and_then(hold_ms);
+    set_policy(segment, policy.map(|policy| TierPolicy { mirror_hold_ms, ..policy }));
     segment.set_policy_version(PolicyVersion {
         revision: set.and_then(|set| set.read_from.revision()),
         keeps_all,
     });
+}
+
+/// The age up to which a segment keeps what its standby has not copied (SB3). A fail-back needs all of that (SB9).
+fn hold_ms(set: &ConfiguredPolicies) -> Option<u64> {
+    let pairing = set.pairing.as_ref().filter(|pairing| !pairing.peer_cluster_id.is_empty())?;
+    match pairing.needs_fail_back {
+        true => Some(u64::MAX),
+        false => (!pairing.is_standby).then_some(pairing.hold_ms),
+    }
 }
 
 fn set_policy(segment: &Segment, policy: Option<TierPolicy>) {

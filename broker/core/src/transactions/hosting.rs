@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    connections::Connections, coordinator::Coordinator, coordinator_segment, gather::Gathered,
+    connections::Connections, coordinator::Coordinator, coordinator_segment, draining, gather::Gathered,
     participant, request,
 };
 use crate::{
@@ -104,6 +104,9 @@ pub(crate) async fn serve(
         (Some(call), Some(number)) if exist(context).await? => {
             let hosting = &context.services.coordinators;
             let coordinator = hosting.get(context, number).await?;
+            if !context.catalog.pairings().is_empty() {
+                draining::admit(context, &coordinator, call).await?;
+            }
             if let Call::Request(request) = call {
                 let stale_after = context.config.limits.stale_after;
                 hosting.connections.lock().admit(request, Instant::now(), stale_after)?;

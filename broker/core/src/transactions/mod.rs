@@ -7,10 +7,11 @@
 //! ```
 //! Each coordinator is a segment of the system topic [`TopicId::TRANSACTIONS`], so it is placed, moved and fenced like any other.
 //! `hosting` runs those that this broker owns, `connections` refuses stale requests, and `limits` has the policies that a new transaction must obey.
-//! `gather` joins the calls of many segments into one.
+//! `gather` joins the calls of many segments into one. `draining` ends the transactions before a switch to another cluster.
 
 mod connections;
 mod coordinator;
+mod draining;
 mod gather;
 mod hosting;
 mod limits;
@@ -32,6 +33,7 @@ pub use self::coordinator::TRANSACTIONAL_ID_KEPT_MS;
 pub(crate) use self::{
     connections::{holder_of, is_of_left_connection},
     coordinator::{restored, unknown},
+    draining::{await_pairings, drain},
     hosting::{Hosting, create, exist, forget_namespace, keep_loaded, serve},
     limits::TransactionLimits,
 };

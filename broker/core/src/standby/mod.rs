@@ -1,0 +1,99 @@
+//! The owners' part in a mirror between clusters. Any broker takes a call about many segments, and asks their owners. An idle segment
+//! is neither loaded nor kept in memory by it.
+//!
+//! ```text
+//! follow   waits for new entries, and reads them (SB3, SB4)
+//! states   reads ends and cursors, and stores the copied ones (SB5, SB6)
+//! align    waits until segments are in the phase of their namespace (SB2)
+//! ```
+
+pub(crate) mod align;
+pub(crate) mod follow;
+pub(crate) mod states;
+
+use std::sync::Arc;
+
+use geminga_metadata::{TXN_OPS_MAX, keys};
+use geminga_proto::{
+    ids::{SegmentId, TopicId},
+    names::NamespaceName,
+    reason::Reason,
+    storage::v1::ListValue,
+};
+use geminga_runtime::boxed;
+
+use crate::{catalog::Record, context::Context, errors::Refusal, ownership::Segment};
+
+/// The bound of a request's `bytes_max`.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// The facts of a stored ledger list that tell who may have the segment.
+#[derive(Clone, Copy)]
+struct Head {
+    epoch: u64,
+    /// Otherwise nobody serves the segment before the list changes.
+    may_be_loaded: bool,
+}
+
+/// None for a segment without a list.
+#[boxed]
+async fn read_heads(context: &Context, ids: &[SegmentId]) -> Result<Vec<Option<Head>>, Refusal> {
+    let (catalog, mut heads) = (&context.catalog, Vec::with_capacity(ids.len()));
+    for some in ids.chunks(TXN_OPS_MAX) {
+        let lists: Vec<_> = some.iter().copied().map(keys::segment_list).collect();
+        let (_, found) = catalog.read(catalog.store().get_many(&lists)).await?;
+        for item in found {
+            let list = item.map(|item| ListValue::decode_value(&item)).transpose()?;
+            heads.push(list.map(|list| Head {
+                epoch: list.epoch,
+                may_be_loaded: list.epoch > 0 && list.summary.is_none(),
+            }));
+        }
+    }
+    Ok(heads)
+}
+
+fn id_of(topic: u64, segment: u32) -> SegmentId {
+    SegmentId { topic: TopicId(topic), segment }
+}
+
+fn deleted(topic: TopicId) -> Refusal {
+    Refusal::new(Reason::TopicNotFound, format!("topic {topic} does not exist"))
+}
+
+/// The place of the topic's namespace among these; none if the topic does not exist.
+///
+/// # Errors
+/// PERMISSION_DENIED for a topic of another namespace.
+async fn place_of(
+    context: &Context,
+    namespaces: &[NamespaceName],
+    topic: TopicId,
+) -> Result<Option<usize>, Refusal> {
+    let Some(found) = context.catalog.namespace_of(topic).await? else { return Ok(None) };
+    let place = namespaces.iter().position(|name| *name == found);
+    if place.is_none() || topic == TopicId::TRANSACTIONS {
+        let message = format!("topic {topic} is in none of the mirror's namespaces");
+        return Err(Refusal::new(Reason::PermissionDenied, message));
+    }
+    Ok(place)
+}
+
+/// # Errors
+/// TOPIC_NOT_FOUND, SEGMENT_NOT_FOUND.
+#[boxed]
+async fn check_exists(context: &Context, id: SegmentId) -> Result<(), Refusal> {
+    let topic = context.catalog.topic_to_load(id.topic).await?.filter(|topic| !topic.deleting);
+    topic.ok_or_else(|| deleted(id.topic))?.segment(id.segment).map(drop)
+}
+
+/// The segment, loaded if need be. This is no use that delays its unloading.
+#[boxed]
+async fn observe(context: &Context, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
+    if let Some(segment) = context.ownership.loaded(id) {
+        return Ok(segment);
+    }
+    // A load would create a list for any number.
+    check_exists(context, id).await?;
+    context.ownership.segment(id).await
+}
