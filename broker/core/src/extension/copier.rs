@@ -229,7 +229,11 @@ impl EntryCopier {
     pub fn append(&mut self, followed: FollowedEntries) -> Call<'_, ()> {
         let copier = &mut self.0;
         Box::pin(async move {
-            copier.shared.services.totals.check_storage(copier.segment.topic().namespace().tenant())?;
+            copier
+                .shared
+                .services
+                .totals
+                .check_storage(copier.segment.topic().namespace().tenant())?;
             for entry in followed.entries {
                 let batch = copied_batch(entry).map_err(|error| refusal(&error))?;
                 copier.queue(batch).await?;

@@ -20,7 +20,11 @@ impl CoreAccess {
     /// # Errors
     /// The end of a schema registry cannot be read. A segment's own error is in the reply.
     #[boxed]
-    pub async fn follow_entries(&self, namespaces: &[NamespaceName], request: FollowRequest) -> Result<FollowReply, Refusal> {
+    pub async fn follow_entries(
+        &self,
+        namespaces: &[NamespaceName],
+        request: FollowRequest,
+    ) -> Result<FollowReply, Refusal> {
         follow::serve(&self.0.shared, namespaces, request).await
     }
 
@@ -29,7 +33,11 @@ impl CoreAccess {
     /// # Errors
     /// PERMISSION_DENIED for a topic outside the namespaces; SEGMENT_NOT_FOUND; an owner does not answer.
     #[boxed]
-    pub async fn segment_states(&self, namespaces: &[NamespaceName], request: StatesRequest) -> Result<StatesReply, Refusal> {
+    pub async fn segment_states(
+        &self,
+        namespaces: &[NamespaceName],
+        request: StatesRequest,
+    ) -> Result<StatesReply, Refusal> {
         Ok(StatesReply { segments: states::read(&self.0.shared, namespaces, &request).await? })
     }
 
@@ -47,7 +55,12 @@ impl CoreAccess {
     /// # Errors
     /// An owner refuses (SB6), or does not answer. Other states may be stored.
     #[boxed]
-    pub async fn store_states(&self, phase: u64, round: u64, copied: Vec<SegmentState>) -> Result<(), Refusal> {
+    pub async fn store_states(
+        &self,
+        phase: u64,
+        round: u64,
+        copied: Vec<SegmentState>,
+    ) -> Result<(), Refusal> {
         states::store(&self.0.shared, phase, round, &copied).await
     }
 
@@ -65,7 +78,11 @@ impl CoreAccess {
     /// # Errors
     /// A coordinator does not answer.
     #[boxed]
-    pub async fn drain_transactions(&self, namespaces: &[NamespaceName], aborts: bool) -> Result<u64, Refusal> {
+    pub async fn drain_transactions(
+        &self,
+        namespaces: &[NamespaceName],
+        aborts: bool,
+    ) -> Result<u64, Refusal> {
         transactions::drain(&self.0.shared, namespaces, aborts).await
     }
 }

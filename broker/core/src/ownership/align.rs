@@ -117,7 +117,10 @@ impl Ownership {
     fn begin_align(&self, segment: &Arc<Segment>) {
         if self.inner.registry.begin_reload(segment) {
             self.inner.parts.metrics.segments.dec();
-            self.inner.parts.tasks.spawn("segment alignment", self.clone().reload(Arc::clone(segment)));
+            self.inner
+                .parts
+                .tasks
+                .spawn("segment alignment", self.clone().reload(Arc::clone(segment)));
         }
     }
 
@@ -143,7 +146,11 @@ impl Ownership {
 }
 
 #[boxed]
-async fn store_role(id: SegmentId, ledger: &ManagedLedger, pairing: &Pairing) -> Result<(), Refusal> {
+async fn store_role(
+    id: SegmentId,
+    ledger: &ManagedLedger,
+    pairing: &Pairing,
+) -> Result<(), Refusal> {
     let (topic, segment, phase) = (id.topic, id.segment, pairing.phase);
     if let Err(error) = ledger.align(pairing).await {
         tracing::warn!(%topic, segment, phase, %error, "failed to change a segment's role; will retry");

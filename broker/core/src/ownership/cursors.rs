@@ -126,7 +126,11 @@ async fn restore_external(segment: &Segment, id: SubscriptionId) -> Result<(), R
 ///
 /// # Errors
 /// Any error of these steps; the segment is not served then.
-pub(crate) async fn restore(catalog: &Catalog, segment: &Segment, subscriptions: Vec<Subscription>) -> Result<(), Refusal> {
+pub(crate) async fn restore(
+    catalog: &Catalog,
+    segment: &Segment,
+    subscriptions: Vec<Subscription>,
+) -> Result<(), Refusal> {
     // Only its mirror changes the cursors of a standby (SB5).
     if segment.ledger().role().is_standby {
         subscriptions.iter().for_each(|subscription| segment.name_subscription(subscription));

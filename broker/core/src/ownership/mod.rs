@@ -601,7 +601,8 @@ impl Ownership {
         memory: Option<MemoryCharge>,
     ) -> Result<Arc<Segment>, Refusal> {
         let parts = &self.inner.parts;
-        let align::Aligned { ledger, policies, subscriptions } = self.load_aligned(id, topic, claim).await?;
+        let align::Aligned { ledger, policies, subscriptions } =
+            self.load_aligned(id, topic, claim).await?;
         ledger.delete_below(topic.deleted_below(id.segment));
         if crate::catalog::compaction_policy(&topic.kafka).expired_with_log {
             ledger.delete_below(ledger.first_offset_at_upgrade());

@@ -211,7 +211,8 @@ impl Registry {
     pub(super) fn begin_reload(&self, old: &Arc<Segment>) -> bool {
         let mut slots = self.slots.write();
         let Some(slot) = slots.get_mut(&old.id()) else { return false };
-        let is_served = matches!(&slot.state, State::Served { segment, .. } if Arc::ptr_eq(segment, old));
+        let is_served =
+            matches!(&slot.state, State::Served { segment, .. } if Arc::ptr_eq(segment, old));
         if is_served {
             *slot = Slot { state: State::Loading(watch::Sender::new(None)), failures: 0 };
             self.note_removal(old.id());

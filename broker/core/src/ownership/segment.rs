@@ -26,7 +26,8 @@ use tokio::time::Instant;
 use super::{
     anonymous::Anonymous, deliveries::Deliveries, fetch_starts::FetchStarts,
     invalid_sends::InvalidSends, key_state::KeyState, memory::MemoryCharge,
-    participation::Participation, state_parts::StateParts, unloaded::UnloadedSegments, unordered::UnorderedClients,
+    participation::Participation, state_parts::StateParts, unloaded::UnloadedSegments,
+    unordered::UnorderedClients,
 };
 use crate::{
     catalog::{Subscription, queue_settings},

@@ -40,7 +40,8 @@ mod tests {
     fn only_consecutive_parts_of_one_round_make_a_state() {
         let mut parts = StateParts::default();
         let mut add = |round: u64, part_at: u64, part: &'static str| {
-            let call = StoreState { round, part_at, part: part.into(), bytes: 3, ..StoreState::default() };
+            let call =
+                StoreState { round, part_at, part: part.into(), bytes: 3, ..StoreState::default() };
             parts.add(&call).map_err(|refusal| refusal.reason)
         };
         assert_eq!(add(1, 0, "x"), Ok(None));

@@ -45,16 +45,22 @@ pub(super) async fn ask_owners(
 
 /// As [`all`], for one segment at its owner.
 #[boxed]
-pub(crate) async fn here(context: &SharedContext, id: SegmentId, phase: u64) -> Result<(), Refusal> {
+pub(crate) async fn here(
+    context: &SharedContext,
+    id: SegmentId,
+    phase: u64,
+) -> Result<(), Refusal> {
     let segment = context.ownership.segment_in_phase(id, phase).await?;
     if !segment.is_standby() {
         return Ok(());
     }
-    let open: Vec<_> = segment.ledger().unresolved_transactions().into_iter().take(RESOLVED_MAX).collect();
+    let open: Vec<_> =
+        segment.ledger().unresolved_transactions().into_iter().take(RESOLVED_MAX).collect();
     participant::resolve_now(context, &segment, &open).await?;
     if segment.ledger().unresolved_transactions().is_empty() {
         return Ok(());
     }
-    let message = format!("topic {} has an open transaction; wait for it, or abort it", segment.topic());
+    let message =
+        format!("topic {} has an open transaction; wait for it, or abort it", segment.topic());
     Err(Refusal::new(Reason::Busy, message))
 }

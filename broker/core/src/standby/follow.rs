@@ -100,7 +100,8 @@ async fn poll(
             sleep(PASS_PAUSE).await;
         }
         let wait = if found.is_empty() { left } else { left.min(RETRY) };
-        let mut failing: Vec<(u64, u32)> = found.iter().map(|one| (one.topic, one.segment)).collect();
+        let mut failing: Vec<(u64, u32)> =
+            found.iter().map(|one| (one.topic, one.segment)).collect();
         failing.sort_unstable();
         let mut waits = FuturesUnordered::new();
         for (owner, mut positions) in owners {
@@ -122,7 +123,10 @@ async fn poll(
 }
 
 /// By the owner's address, which is none for this broker.
-fn by_owner(context: &Context, positions: &[FollowPosition]) -> BTreeMap<Option<String>, Vec<FollowPosition>> {
+fn by_owner(
+    context: &Context,
+    positions: &[FollowPosition],
+) -> BTreeMap<Option<String>, Vec<FollowPosition>> {
     let mut owners = BTreeMap::<Option<String>, Vec<FollowPosition>>::new();
     for position in positions {
         let (ownership, id) = (&context.ownership, segment_of(position));
@@ -134,7 +138,11 @@ fn by_owner(context: &Context, positions: &[FollowPosition]) -> BTreeMap<Option<
 
 /// The request has at least one position.
 #[boxed]
-async fn ask(context: &SharedContext, owner: Option<String>, request: FollowRequest) -> Vec<FollowedEntries> {
+async fn ask(
+    context: &SharedContext,
+    owner: Option<String>,
+    request: FollowRequest,
+) -> Vec<FollowedEntries> {
     let Some(address) = owner else { return here(context, &request).await };
     let first = segment_of(&request.positions[0]);
     let asked = context.peers.ask(&address, peers::request(first, Verb::Follow(request.clone())));
@@ -175,14 +183,21 @@ pub(crate) async fn here(context: &Context, request: &FollowRequest) -> Vec<Foll
 
 /// The positions that need a read, and the number of those that may get entries.
 #[boxed]
-async fn due_positions(context: &Context, positions: &[FollowPosition]) -> (Vec<FollowPosition>, usize) {
+async fn due_positions(
+    context: &Context,
+    positions: &[FollowPosition],
+) -> (Vec<FollowPosition>, usize) {
     let ownership = &context.ownership;
     let (mut due, mut compared, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for position in positions {
         let id = segment_of(position);
         match ownership.loaded(id) {
-            Some(it) if it.ledger().stable_offset().0 != position.from => due.push(position.clone()),
-            Some(it) if position.last_batch.is_empty() => it.ledger().note_copied(Offset(position.from)),
+            Some(it) if it.ledger().stable_offset().0 != position.from => {
+                due.push(position.clone())
+            }
+            Some(it) if position.last_batch.is_empty() => {
+                it.ledger().note_copied(Offset(position.from))
+            }
             Some(_) => compared.push(position.clone()),
             None if unloaded_end(context, id) == Some(position.from) => {}
             None => unknown.push(position.clone()),
@@ -191,7 +206,8 @@ async fn due_positions(context: &Context, positions: &[FollowPosition]) -> (Vec<
     for some in unknown.chunks(TXN_OPS_MAX) {
         let lists: Vec<_> = some.iter().map(segment_of).map(wanted).collect();
         // After an error the loads report the cause.
-        let closed = ownership.managed().export_closed(&lists, false, usize::MAX).await.unwrap_or_default();
+        let closed =
+            ownership.managed().export_closed(&lists, false, usize::MAX).await.unwrap_or_default();
         for (at, position) in some.iter().enumerate() {
             if !matches!(closed.get(at), Some(Some(state)) if state.end == position.from) {
                 due.push(position.clone());
@@ -249,7 +265,10 @@ async fn await_entries(context: &Context, positions: &[FollowPosition]) {
 
 /// The topic id and the end of the namespace's schema registry, if it has one (SB4).
 #[boxed]
-async fn registry_end(context: &SharedContext, namespace: &NamespaceName) -> Result<Option<(u64, u64)>, Refusal> {
+async fn registry_end(
+    context: &SharedContext,
+    namespace: &NamespaceName,
+) -> Result<Option<(u64, u64)>, Refusal> {
     let log = match context.metadata_cache.schema_log(namespace) {
         Some(log) => Some(log),
         None => context.catalog.schema_log(namespace).await?,
@@ -304,7 +323,8 @@ mod tests {
 
     #[test]
     fn a_full_reply_has_a_first_entry_no_hole_and_every_error() {
-        let entry = |bytes: &usize| Entry { payload: vec![0_u8; *bytes].into(), ..Entry::default() };
+        let entry =
+            |bytes: &usize| Entry { payload: vec![0_u8; *bytes].into(), ..Entry::default() };
         let with = |sizes: &[usize]| FollowedEntries {
             entries: sizes.iter().map(entry).collect(),
             ..FollowedEntries::default()

@@ -70,9 +70,13 @@ async fn place_of(
     namespaces: &[NamespaceName],
     topic: TopicId,
 ) -> Result<Option<usize>, Refusal> {
+    let is_registry = |name: &NamespaceName| context.metadata_cache.schema_log(name) == Some(topic);
+    if let Some(place) = namespaces.iter().position(is_registry) {
+        return Ok(Some(place));
+    }
     let Some(found) = context.catalog.namespace_of(topic).await? else { return Ok(None) };
     let place = namespaces.iter().position(|name| *name == found);
-    if place.is_none() || topic == TopicId::TRANSACTIONS {
+    if place.is_none() {
         let message = format!("topic {topic} is in none of the mirror's namespaces");
         return Err(Refusal::new(Reason::PermissionDenied, message));
     }

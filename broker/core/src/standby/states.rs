@@ -84,7 +84,8 @@ pub(crate) async fn read(
 pub(crate) async fn ends(context: &SharedContext, ids: &[SegmentId]) -> Result<Vec<u64>, Refusal> {
     let mut ends = Vec::with_capacity(ids.len());
     while ends.len() < ids.len() {
-        let some: Vec<Wanted> = ids[ends.len()..].iter().copied().take(TXN_OPS_MAX).map(wanted).collect();
+        let some: Vec<Wanted> =
+            ids[ends.len()..].iter().copied().take(TXN_OPS_MAX).map(wanted).collect();
         let found = read_some(context, &some, None).await?;
         ends.extend(found.iter().map(|state| state.end));
     }
@@ -96,7 +97,12 @@ pub(super) fn wanted(id: SegmentId) -> Wanted {
 }
 
 fn of_deleted(id: SegmentId) -> SegmentState {
-    SegmentState { topic: id.topic.0, segment: id.segment, is_deleted: true, ..SegmentState::default() }
+    SegmentState {
+        topic: id.topic.0,
+        segment: id.segment,
+        is_deleted: true,
+        ..SegmentState::default()
+    }
 }
 
 /// The first states of those that fit into one read of the store. They have cursors only with `cursor_bytes_max`.
@@ -106,7 +112,8 @@ async fn read_some(
     wanted: &[Wanted],
     cursor_bytes_max: Option<usize>,
 ) -> Result<Vec<SegmentState>, Refusal> {
-    let (with_cursors, bytes_max) = (cursor_bytes_max.is_some(), cursor_bytes_max.unwrap_or(usize::MAX));
+    let (with_cursors, bytes_max) =
+        (cursor_bytes_max.is_some(), cursor_bytes_max.unwrap_or(usize::MAX));
     let closed = context.ownership.managed().export_closed(wanted, with_cursors, bytes_max).await;
     let closed = closed.map_err(|error| of_state(&error))?;
     let ids: Vec<SegmentId> = wanted.iter().map(|one| id_of(one.topic, one.segment)).collect();
@@ -136,7 +143,8 @@ async fn read_some(
             None => {
                 let (mut reply, (_, call)) = replies.next().expect("one for each open segment");
                 if reply.as_ref().is_ok_and(Vec::is_empty) {
-                    reply = relay::ask(context, id, ReadState { bytes_max: u64::MAX, ..call }).await;
+                    reply =
+                        relay::ask(context, id, ReadState { bytes_max: u64::MAX, ..call }).await;
                 }
                 reply.map(|mut one| one.pop())
             }
@@ -211,7 +219,11 @@ pub(crate) async fn store(
 
 /// As [`store`], for one part at its segment's owner.
 #[boxed]
-pub(crate) async fn store_here(context: &Context, id: SegmentId, call: &StoreState) -> Result<(), Refusal> {
+pub(crate) async fn store_here(
+    context: &Context,
+    id: SegmentId,
+    call: &StoreState,
+) -> Result<(), Refusal> {
     let (ownership, cache) = (&context.ownership, &context.metadata_cache);
     // A new leader sends all states again.
     if !ownership.is_in_memory(id)

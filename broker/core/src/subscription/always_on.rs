@@ -85,8 +85,9 @@ pub(crate) async fn keep_running(shared: SharedContext) {
             let is_watched = shared.metadata_cache.has_always_on(topic);
             for (id, known) in segment.known_subscriptions() {
                 let has_letters = segment.ledger().dead_letters(id).is_some_and(|one| one.waiting);
-                let must_start =
-                    (has_letters || known.is_always_on) && !segment.dispatchers().runs(id) && !segment.is_standby();
+                let must_start = (has_letters || known.is_always_on)
+                    && !segment.dispatchers().runs(id)
+                    && !segment.is_standby();
                 // A change during the segment's load reached neither the load nor the segment.
                 let name = &known.name;
                 let is_behind =

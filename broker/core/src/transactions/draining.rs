@@ -36,7 +36,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// # Errors
 /// BUSY, since STANDBY would close a connection that other transactions need to end.
 #[boxed]
-pub(super) async fn admit(context: &Context, coordinator: &Coordinator, call: &Call) -> Result<(), Refusal> {
+pub(super) async fn admit(
+    context: &Context,
+    coordinator: &Coordinator,
+    call: &Call,
+) -> Result<(), Refusal> {
     let (namespace, participants, transaction) = match call {
         Call::Join(join) => ("", join.participant.as_slice(), join.transaction.clone()),
         Call::Request(CoordinatorRequest { kind: Some(Kind::Begin(begin)), .. }) => {
@@ -68,7 +72,8 @@ pub(super) async fn admit(context: &Context, coordinator: &Coordinator, call: &C
             return Ok(());
         }
     }
-    let message = "the namespace is switching to another cluster, and takes no new transaction; try again";
+    let message =
+        "the namespace is switching to another cluster, and takes no new transaction; try again";
     Err(Refusal::new(Reason::Busy, message).after(RETRY_AFTER))
 }
 
@@ -77,7 +82,11 @@ pub(super) async fn admit(context: &Context, coordinator: &Coordinator, call: &C
 /// # Errors
 /// A coordinator does not answer.
 #[boxed]
-pub(crate) async fn drain(context: &SharedContext, namespaces: &[NamespaceName], aborts: bool) -> Result<u64, Refusal> {
+pub(crate) async fn drain(
+    context: &SharedContext,
+    namespaces: &[NamespaceName],
+    aborts: bool,
+) -> Result<u64, Refusal> {
     if !exist(context).await? {
         return Ok(0);
     }
@@ -86,8 +95,10 @@ pub(crate) async fn drain(context: &SharedContext, namespaces: &[NamespaceName],
         hosts.insert(context.ownership.hint(id, 0).address, id);
     }
     let call = AwaitPairings { namespaces: namespaces.iter().map(ToString::to_string).collect() };
-    let waits: Vec<_> = hosts.into_values().map(|id| relay::ask(context, id, call.clone())).collect();
-    let passes: Vec<_> = (0..COORDINATORS).map(|number| drain_at(context, number, namespaces, aborts)).collect();
+    let waits: Vec<_> =
+        hosts.into_values().map(|id| relay::ask(context, id, call.clone())).collect();
+    let passes: Vec<_> =
+        (0..COORDINATORS).map(|number| drain_at(context, number, namespaces, aborts)).collect();
     let count = async {
         for seen in join_all(waits).await {
             seen?;
@@ -110,7 +121,10 @@ pub(crate) async fn await_pairings(context: &Context, call: &AwaitPairings) -> R
         let (name, mut changes) = (NamespaceName::parse(name)?, cache.changes());
         let stored = context.catalog.pairing(&name).await?;
         while cache.get(&name).as_deref() != stored.as_ref() {
-            if !matches!(timeout(context.config.limits.busy_after, changes.changed()).await, Ok(Ok(()))) {
+            if !matches!(
+                timeout(context.config.limits.busy_after, changes.changed()).await,
+                Ok(Ok(()))
+            ) {
                 let message = format!("a broker has not seen the switch of {name} yet; try again");
                 return Err(Refusal::new(Reason::Busy, message));
             }
@@ -120,7 +134,12 @@ pub(crate) async fn await_pairings(context: &Context, call: &AwaitPairings) -> R
 }
 
 #[boxed]
-async fn drain_at(context: &SharedContext, number: u8, namespaces: &[NamespaceName], aborts: bool) -> Result<u64, Refusal> {
+async fn drain_at(
+    context: &SharedContext,
+    number: u8,
+    namespaces: &[NamespaceName],
+    aborts: bool,
+) -> Result<u64, Refusal> {
     let (mut list, mut count) = (List::default(), 0);
     loop {
         let page = request(context, number, asking(Kind::List(list.clone()))).await?;
@@ -144,8 +163,12 @@ async fn drain_at(context: &SharedContext, number: u8, namespaces: &[NamespaceNa
 async fn abort(context: &SharedContext, txn: TxnId) -> Result<(), Refusal> {
     let transaction = Some(TransactionRef { by: Some(By::Txn(txn.to_bytes())) });
     let end = asking(Kind::End(End { transaction, commit: false }));
-    match request(context, txn.coordinator, CoordinatorRequest { approved: txn.to_bytes(), ..end }).await {
-        Ok(_) => tracing::warn!(%txn, "aborted a transaction, because its namespace goes on standby"),
+    match request(context, txn.coordinator, CoordinatorRequest { approved: txn.to_bytes(), ..end })
+        .await
+    {
+        Ok(_) => {
+            tracing::warn!(%txn, "aborted a transaction, because its namespace goes on standby")
+        }
         Err(refusal) if refusal.reason == Reason::TxnCommitted => {}
         Err(refusal) => return Err(refusal),
     }
@@ -160,14 +183,23 @@ fn is_open(found: &Found) -> bool {
     found.transaction.as_ref().is_some_and(|it| it.state() == TransactionState::Open)
 }
 
-async fn is_inside(context: &Context, namespaces: &[NamespaceName], found: &Found) -> Result<bool, Refusal> {
+async fn is_inside(
+    context: &Context,
+    namespaces: &[NamespaceName],
+    found: &Found,
+) -> Result<bool, Refusal> {
     let begun_in = found.transaction.as_ref().map_or("", |it| it.namespace.as_str());
     let topics = found.uses.iter().map(|one| one.topic).collect();
     touches(context, namespaces, begun_in, topics).await
 }
 
 #[boxed]
-async fn touches(context: &Context, namespaces: &[NamespaceName], begun_in: &str, topics: Vec<u64>) -> Result<bool, Refusal> {
+async fn touches(
+    context: &Context,
+    namespaces: &[NamespaceName],
+    begun_in: &str,
+    topics: Vec<u64>,
+) -> Result<bool, Refusal> {
     if !begun_in.is_empty() && namespaces.contains(&NamespaceName::parse(begun_in)?) {
         return Ok(true);
     }

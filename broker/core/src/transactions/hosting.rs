@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    connections::Connections, coordinator::Coordinator, coordinator_segment, draining, gather::Gathered,
-    participant, request,
+    connections::Connections, coordinator::Coordinator, coordinator_segment, draining,
+    gather::Gathered, participant, request,
 };
 use crate::{
     catalog::Scope,

@@ -104,8 +104,7 @@ fn summary_if_idle(context: &Context, segment: &Segment) -> Option<SegmentSummar
         let id = SubscriptionId(cursor.subscription);
         let (known, rest) = (segment.known_subscription(id)?, resting.get(&id));
         let has_work = (known.is_always_on && rest.is_none()) || ledger.dead_letters(id)?.waiting;
-        if (has_work && !segment.is_standby())
-            || has_later_settings(context, segment, &known.name)
+        if (has_work && !segment.is_standby()) || has_later_settings(context, segment, &known.name)
         {
             return None;
         }

@@ -53,7 +53,11 @@ pub(super) async fn run(shared: SharedContext, which: Topics) {
         Topics::WithTimers => TIMERS_PAUSE,
         Topics::Others => shared.config.unasked_interval / SCANS_PER_INTERVAL,
     };
-    let sources = [shared.services.policies.version.subscribe(), ownership.members().version(), shared.catalog.pairings().changes()];
+    let sources = [
+        shared.services.policies.version.subscribe(),
+        ownership.members().version(),
+        shared.catalog.pairings().changes(),
+    ];
     let (mut scanned, mut count) = (None, 0);
     let (mut changes_read, mut departures_read) = (0, 0);
     loop {
@@ -175,8 +179,9 @@ impl Scan<'_> {
         // A summary from the time on standby has no timers.
         let writable = context.catalog.pairings().get(namespace).filter(|it| !it.is_standby);
         let phase = writable.map_or(0, |pairing| pairing.phase);
-        let has_changed =
-            summary.is_none_or(|it| it.phase < phase || revision.is_some_and(|now| now.0 > it.settings_revision));
+        let has_changed = summary.is_none_or(|it| {
+            it.phase < phase || revision.is_some_and(|now| now.0 > it.settings_revision)
+        });
         if has_changed && (cache.has_always_on(id.topic) || id.topic.is_scheduled_log()) {
             return unloaded.schedule(id, Need::UnknownTimers, self.urgency(id.topic));
         }

@@ -6,22 +6,28 @@ use futures::future::join;
 use geminga_core::extension::CoreAccess;
 use geminga_managed_ledger::StoredBatch;
 use geminga_metadata::Txn;
-use geminga_runtime::budget::ByteBudget;
 use geminga_proto::{
     admin::v1::{CreateNamespaceRequest, CreateSubscriptionRequest, DescribeTopicRequest},
     ids::{Offset, SegmentId},
-    internal::v1::{FollowPosition, FollowRequest, SegmentState, StatesRequest, states_request::Wanted},
+    internal::v1::{
+        FollowPosition, FollowRequest, SegmentState, StatesRequest, states_request::Wanted,
+    },
     names::NamespaceName,
     reason::Reason,
     storage::v1::{Pairing, pairing::Term},
     v1::{
-        Batch, BeginTransactionRequest, ExpiredAction, PublishRequest, QueueSettings, SubscriptionStart, SubscriptionType,
+        Batch, BeginTransactionRequest, ExpiredAction, PublishRequest, QueueSettings,
+        SubscriptionStart, SubscriptionType,
     },
 };
+use geminga_runtime::budget::ByteBudget;
 
 use crate::{
     console::lag,
-    harness::{Client, Cluster, Pair, SHORT_DEADLINE, SHORT_DEADLINE_MS, Settings, batch, eventually, refused},
+    harness::{
+        Client, Cluster, Pair, SHORT_DEADLINE, SHORT_DEADLINE_MS, Settings, batch, eventually,
+        refused,
+    },
     transactions::NAMESPACE,
     types::{self, TOPIC, accept, delivery, settle},
 };
@@ -41,7 +47,8 @@ impl Side {
         let (access, client) = (cluster.broker().access(), cluster.client().await);
         client.topic(TOPIC, segments).await;
         let id = SegmentId { topic: cluster.topic_id(TOPIC).await, segment: 0 };
-        let side = Self { access, client, names: [NamespaceName::parse(NAMESPACE).unwrap()], id };
+        let side =
+            Self { access, client, names: [NamespaceName::parse(NAMESPACE).expect("a name")], id };
         side.change(|it| it.peer_cluster_id = "west".into()).await;
         side
     }
@@ -52,39 +59,52 @@ impl Side {
             Ok(())
         };
         let changed = self.access.change_pairings(&self.names, &Txn::new(), &edit).await;
-        changed.unwrap().unwrap().remove(0)
+        changed.expect("changed").expect("no condition").remove(0)
     }
 
     /// Returns the phase.
     async fn stand_by(&self) -> u64 {
         let pairing = self.change(|it| it.is_standby = true).await;
-        self.access.align_segments(&self.names[0]).await.unwrap();
+        self.access.align_segments(&self.names[0]).await.expect("answered");
         pairing.phase
     }
 
     fn states(&self) -> StatesRequest {
-        let wanted = Wanted { topic: self.id.topic.0, segment: self.id.segment, ..Wanted::default() };
+        let wanted =
+            Wanted { topic: self.id.topic.0, segment: self.id.segment, ..Wanted::default() };
         StatesRequest { segments: vec![wanted], with_cursors: true, bytes_max: 1 << 20 }
     }
 
     async fn state(&self) -> SegmentState {
-        self.access.segment_states(&self.names, self.states()).await.unwrap().segments.remove(0)
+        self.access
+            .segment_states(&self.names, self.states())
+            .await
+            .expect("answered")
+            .segments
+            .remove(0)
     }
 
     /// For the first segments of the topic.
     fn poll(&self, segments: u32, from: u64, wait_ms: u32) -> FollowRequest {
         let topic = self.id.topic.0;
-        let position = |segment| FollowPosition { topic, segment, from, ..FollowPosition::default() };
-        FollowRequest { positions: (0..segments).map(position).collect(), wait_ms, bytes_max: 1 << 20 }
+        let position =
+            |segment| FollowPosition { topic, segment, from, ..FollowPosition::default() };
+        FollowRequest {
+            positions: (0..segments).map(position).collect(),
+            wait_ms,
+            bytes_max: 1 << 20,
+        }
     }
 
     async fn is_unloaded(&self) -> bool {
         let request = DescribeTopicRequest { name: TOPIC.into() };
-        self.client.admin().describe_topic(request).await.unwrap().into_inner().segments[0].summarized
+        self.client.admin().describe_topic(request).await.expect("answered").into_inner().segments
+            [0]
+        .summarized
     }
 
     async fn drain(&self, aborts: bool) -> u64 {
-        self.access.drain_transactions(&self.names, aborts).await.unwrap()
+        self.access.drain_transactions(&self.names, aborts).await.expect("answered")
     }
 }
 
@@ -101,7 +121,12 @@ async fn a_poll_gets_the_entries_and_the_state_of_another_owner_which_then_stand
     let segment = pair.segment_of_other(TOPIC).await;
     side.id.segment = segment;
     let batch = Some(batch(0, 3, "x"));
-    let request = PublishRequest { topic: TOPIC.into(), segment: Some(segment), batch, ..PublishRequest::default() };
+    let request = PublishRequest {
+        topic: TOPIC.into(),
+        segment: Some(segment),
+        batch,
+        ..PublishRequest::default()
+    };
     let mut publisher = Client::of(&pair.other).await.publisher();
     let poll = side.access.follow_entries(&side.names, side.poll(16, 0, 10_000));
     let (reply, published) = join(poll, publisher.publish(request)).await;
@@ -156,7 +181,8 @@ async fn mirroring_neither_keeps_nor_loads_an_idle_segment_whose_next_load_takes
 
 #[tokio::test]
 async fn an_unloaded_segment_reports_its_cut_after_a_forced_promotion() {
-    let cluster = Cluster::start_with(|config| config.unload_after = Duration::from_millis(100)).await;
+    let cluster =
+        Cluster::start_with(|config| config.unload_after = Duration::from_millis(100)).await;
     let side = Side::of(&cluster, 1).await;
     types::publish(&side.client, 1, 3).await;
     side.stand_by().await;
@@ -210,7 +236,11 @@ async fn a_queue_rests_on_standby_and_expires_its_messages_once_it_is_writable()
         name: "s".into(),
         start: SubscriptionStart::Earliest.into(),
         settings: Some(types::settings(SubscriptionType::Shared)),
-        queue: Some(QueueSettings { ttl_ms: Some(SHORT_DEADLINE_MS), expired, ..QueueSettings::default() }),
+        queue: Some(QueueSettings {
+            ttl_ms: Some(SHORT_DEADLINE_MS),
+            expired,
+            ..QueueSettings::default()
+        }),
     };
     side.client.admin().create_subscription(request).await.unwrap();
     types::publish(&side.client, 1, 3).await;
@@ -229,7 +259,7 @@ async fn a_drain_lets_open_transactions_finish_and_no_other_in() {
     let cluster = Cluster::start().await;
     let side = Side::of(&cluster, 1).await;
     let (client, open) = (&side.client, side.client.begin().await);
-    let other = CreateNamespaceRequest { name: "public/other".into() };
+    let other = CreateNamespaceRequest { name: "public/other".into(), auto_create_topics: None };
     let begin = BeginTransactionRequest { namespace: other.name.clone(), ..Default::default() };
     client.admin().create_namespace(other).await.unwrap();
     let outside = client.transactions().begin(begin).await.unwrap();
