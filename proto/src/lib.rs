@@ -26,6 +26,7 @@ pub mod payload;
 pub mod policies;
 pub mod reason;
 pub mod records;
+pub mod tail;
 pub mod txn;
 
 #[allow(clippy::all, clippy::pedantic, missing_docs, unreachable_pub)]

@@ -215,6 +215,12 @@ impl TopicName {
         Some(self.with_topic(topic))
     }
 
+    /// The topic of this name in another namespace.
+    #[must_use]
+    pub fn moved_to(&self, namespace: NamespaceName) -> Self {
+        Self { namespace, topic: Arc::clone(&self.topic) }
+    }
+
     fn with_topic(&self, topic: &str) -> Self {
         Self { namespace: self.namespace.clone(), topic: topic.into() }
     }
