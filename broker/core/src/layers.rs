@@ -59,6 +59,7 @@ const ORDER: &[&str] = &[
     "backups",
     "unloading",
     "standby",
+    "tails",
     "segments",
     "session",
     "work",

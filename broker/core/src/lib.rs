@@ -99,6 +99,7 @@ mod start;
 mod storage_errors;
 mod store_watch;
 mod subscription;
+mod tails;
 mod threads;
 mod tier;
 mod traffic;

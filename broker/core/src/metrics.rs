@@ -94,6 +94,8 @@ geminga_runtime::metrics! {
         pub dead_letters: Counter = "geminga_broker_dispatch_dead_letters", "Messages dead-lettered";
         pub scheduled: Counter = "geminga_broker_scheduled_messages", "Scheduled messages that were stored";
         pub scheduled_published: Counter = "geminga_broker_scheduled_published", "Scheduled messages that came due and entered their topic";
+        pub tail_saved: Counter = "geminga_broker_tail_saved", "Uncopied messages that a mirror's fail-back has saved";
+        pub tail_republished: Counter = "geminga_broker_tail_republished", "Saved messages that were published again";
         pub searched_bytes: Counter = "geminga_broker_searched_bytes", "Uncompressed bytes that searches for messages have scanned";
         pub dead_letters_replayed: Counter = "geminga_broker_dead_letters_replayed", "Dead letters that were replayed";
         pub dead_letters_discarded: Counter = "geminga_broker_dead_letters_discarded", "Dead letters that were discarded";

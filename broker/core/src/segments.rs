@@ -88,6 +88,7 @@ async fn performed(
             ownership.expect(id, Duration::from_millis(u64::from(call.within_ms)))?;
             ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
         },
+        Tail => crate::tails::serve(context, id, call).await?,
         Take => ownership.take(id),
         Unload => ownership.unload(id).await?,
         Transaction => Box::pin(crate::transactions::serve(context, id, call)).await?,

@@ -101,6 +101,15 @@ pub(crate) async fn import(bytes: Bytes) -> Result<(LogState, Copied), StateErro
     Ok((state, Copied { digest, ..copied }))
 }
 
+/// The first stored offset and the log start in an exported state.
+///
+/// # Errors
+/// [`StateError::Unreadable`].
+pub async fn starts_of_state(cursors: Bytes) -> Result<(u64, u64), StateError> {
+    let (_, copied) = import(cursors).await?;
+    Ok((copied.first_offset, copied.log_start))
+}
+
 /// Lets a copy's list continue the source's. Consumers compare owner epochs, so those of the two clusters make one rising sequence.
 pub(crate) fn inherit(list: &mut List, copied: &Copied, is_forced: bool) {
     // The highest bits are each cluster's own generation.

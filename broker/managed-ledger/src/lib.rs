@@ -93,6 +93,7 @@ mod tests;
 pub use backlog::Backlog;
 pub use cold::marker;
 pub use config::ManagedLedgerConfig;
+pub use copied::starts_of_state;
 pub use cursor::{CONSUMER_BYTES_MAX, REASON_BYTES_MAX};
 pub use dedup::Access;
 pub use error::{

@@ -15,6 +15,7 @@
 //! | read and write the segments of a mirrored namespace | `owners`, `copier` | [`CoreAccess::follow_entries`], [`CoreAccess::entry_copier`], [`CoreAccess::align_segments`] |
 //! | copy another cluster's topics, for `geminga-mirror` | `standby`, `copier` | [`CoreAccess::create_standby`], [`CoreAccess::copier`], [`CoreAccess::promote`] |
 //! | pair namespaces with another cluster, and copy their catalog | `pairing` | [`CoreAccess::change_pairings`], [`CoreAccess::import_catalog`] |
+//! | fail back after a forced promotion | `tails` | [`CoreAccess::tail_step`], [`CoreAccess::saved_topics`] |
 
 mod access;
 mod admission;
@@ -26,6 +27,7 @@ mod pairing;
 mod queues;
 mod secrets;
 mod standby;
+mod tails;
 
 pub use self::{
     admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},

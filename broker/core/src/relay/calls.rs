@@ -73,6 +73,7 @@ owner_calls! {
         SkipOffsets(SkipOffsets) => u64 = mark_delete_next;
         SplitAt(SplitAt) => Vec<admin::UnorderedClient> = unordered;
         Statistics(Statistics) => Option<internal::report_reply::Segment> = statistics;
+        Tail(internal::TailCall) => internal::TailReply = tail.unwrap_or_default();
         TakeOffLetters(TakeOffLetters) => internal::OpenLetters = letters.unwrap_or_default();
         TierStatus(TierStatus) => Option<admin::SegmentTier> = tier;
         Transaction(TransactionCall) => internal::TransactionReply = transaction.unwrap_or_default();

@@ -12,6 +12,7 @@
 //! - `named`: the schema that a message names; `reader`: decodes messages; `pulsar_reader`: types them for a Pulsar consumer.
 //! - `validate`: checks published batches; `copied_headers`: renames the schema headers that a stream processor left in them.
 
+mod carry;
 mod confluent;
 mod copied_headers;
 pub(crate) mod decide;
@@ -37,8 +38,8 @@ use geminga_proto::{
     reason::Reason,
 };
 
-pub use self::{confluent::ConfluentSchema, pulsar_reader::PulsarReader, reader::SchemaReader};
 pub(crate) use self::{
+    carry::carry,
     copied_headers::{contested_id, rename_copied_headers},
     log::{append_here, read_here},
     maintain::{delete_log, maintain},
@@ -47,6 +48,7 @@ pub(crate) use self::{
     show::{parse_guid, unknown_schema},
     validate::{validate, validate_if_registered, validates},
 };
+pub use self::{confluent::ConfluentSchema, pulsar_reader::PulsarReader, reader::SchemaReader};
 use crate::{errors::Refusal, limits::TenantThreads};
 
 /// Threads for a caller's own schema, whose comparison can take seconds.

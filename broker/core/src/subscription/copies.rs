@@ -1,6 +1,8 @@
 //! Builds the copy of a dead letter: the message plus headers that describe its origin. The headers never prevent a copy, and a
 //! message that cannot be decoded is copied as it is stored.
 
+use std::collections::VecDeque;
+
 use geminga_proto::{
     dead_letter,
     ids::Offset,
@@ -85,6 +87,23 @@ impl Source {
         self.stored.kept().iter().any(|(first, last)| (first.0..=last.0).contains(&offset))
     }
 
+    /// The message, or else its bytes with a header that says so; and whether those are the whole batch. `kept` is as in [`copy`].
+    fn record(&self, at: usize, kept: Option<u64>) -> (Record, bool) {
+        let (mut record, mut holds_batch) = (Record::default(), false);
+        match (self.message(at), kept) {
+            (Found::Message(message), _) => return (message, false),
+            (Found::Raw(bytes), _) => record.value = Some(bytes),
+            (Found::Lost, Some(offset)) => {
+                record.headers.insert(dead_letter::BATCH_OFFSET.to_owned(), offset.to_string());
+            }
+            (Found::Lost, None) => {
+                (record.value, holds_batch) = (Some(self.stored.payload.clone()), true)
+            }
+        }
+        record.headers.insert(dead_letter::UNDECODABLE.to_owned(), "true".to_owned());
+        (record, holds_batch)
+    }
+
     fn message(&self, at: usize) -> Found {
         let Some(bytes) = self.records.get(at) else { return Found::Lost };
         // A copy: a slice would keep the whole batch in memory until the dead letter is stored.
@@ -93,6 +112,60 @@ impl Source {
             Ok(message) => Found::Message(message),
             Err(_) => Found::Raw(bytes),
         }
+    }
+}
+
+/// A message with the facts that its entry has about it.
+pub(crate) struct StoredMessage {
+    pub offset: u64,
+    pub record: Record,
+    pub schedule: Schedule,
+    pub publish_time_ms: u64,
+    pub addressee: u64,
+}
+
+/// Opens one batch at a time.
+pub(crate) struct StoredMessages {
+    batches: std::vec::IntoIter<StoredBatch>,
+    opened: VecDeque<StoredMessage>,
+    from: u64,
+}
+
+/// Every message from this offset on, also those that cannot be decoded.
+pub(crate) fn stored_messages(batches: Vec<StoredBatch>, from: u64) -> StoredMessages {
+    StoredMessages { batches: batches.into_iter(), opened: VecDeque::new(), from }
+}
+
+impl Iterator for StoredMessages {
+    type Item = StoredMessage;
+
+    fn next(&mut self) -> Option<StoredMessage> {
+        while self.opened.is_empty() {
+            let source = Source::new(self.batches.find(|batch| !batch.is_stand_in())?);
+            let (header, from, mut kept) = (&source.stored.header, self.from, None);
+            for offset in source
+                .stored
+                .kept()
+                .into_iter()
+                .flat_map(|(first, last)| first.0.max(from)..=last.0)
+            {
+                let at = (offset - source.base_offset().0) as usize;
+                let (record, holds_batch) = source.record(at, kept);
+                kept = kept.or(holds_batch.then_some(offset));
+                self.opened.push_back(StoredMessage {
+                    offset,
+                    record,
+                    schedule: header
+                        .index
+                        .as_ref()
+                        .map(|index| index.schedule(at))
+                        .unwrap_or_default(),
+                    publish_time_ms: header.publish_time_ms,
+                    addressee: header.addressee,
+                });
+            }
+        }
+        self.opened.pop_front()
     }
 }
 
@@ -130,22 +203,7 @@ pub(super) fn copy(
     let at = stored.map_or(0, |stored| (letter.offset - stored.base_offset.0) as usize);
     let found = source.filter(|_| !matches!(extent, Extent::Absent(_)));
     let mut notes: Vec<(&str, String)> = Vec::new();
-    let (mut record, mut holds_batch) = (Record::default(), false);
-    match found.map(|source| (&source.stored, source.message(at))) {
-        None => {}
-        Some((_, Found::Message(message))) => record = message,
-        Some((_, Found::Raw(bytes))) => {
-            record.value = Some(bytes);
-            notes.push((dead_letter::UNDECODABLE, "true".into()));
-        }
-        Some((stored, Found::Lost)) => {
-            notes.push((dead_letter::UNDECODABLE, "true".into()));
-            match kept {
-                Some(offset) => notes.push((dead_letter::BATCH_OFFSET, offset.to_string())),
-                None => (record.value, holds_batch) = (Some(stored.payload.clone()), true),
-            }
-        }
-    }
+    let (mut record, holds_batch) = found.map(|source| source.record(at, kept)).unwrap_or_default();
     if *extent != Extent::Bare {
         notes.extend([
             (dead_letter::ORIGIN_SEGMENT, origin.segment.to_string()),

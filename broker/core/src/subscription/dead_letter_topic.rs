@@ -29,7 +29,7 @@ use crate::{
 /// # Errors
 /// A refusal of the creation; an error of the metadata store, or from loading a segment.
 #[boxed]
-pub(super) async fn prepare(
+pub(crate) async fn prepare(
     shared: &SharedContext,
     name: &TopicName,
     configured_by: Option<&Pass>,

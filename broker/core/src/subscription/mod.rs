@@ -69,9 +69,11 @@ pub(crate) use calls::{
     skip_here, subscription_of, subscription_on,
 };
 pub(crate) use commits::{FENCE, commit_here, read_commit_here};
+pub(crate) use copies::{StoredMessage, stored_messages};
 pub(crate) use coverage::{cover_here, first_coverage, has_partial_subscriptions, uncover_here};
 pub(crate) use dead_letter_topic::{
-    count_letter_here, create_replay_subscription, store_dead_letters,
+    count_letter_here, create_replay_subscription, prepare as prepare_dead_letter_topic,
+    store_dead_letters,
 };
 pub(crate) use dead_letters::decided as dead_letters;
 pub(crate) use delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here};
@@ -84,7 +86,7 @@ pub(crate) use log_read::read_log_here;
 pub(crate) use pull::{await_any, await_messages_here, pull_admitted};
 pub(crate) use reader::offset_of;
 pub(crate) use recall::recall_here;
-pub(crate) use scheduled::wrap as wrap_scheduled;
+pub(crate) use scheduled::{unwrap as unwrap_scheduled, wrap as wrap_scheduled};
 pub(crate) use service::serve as serve_stream;
 pub(crate) use settings::keep as keep_settings;
 pub(crate) use takeover::note_group_start;

@@ -42,7 +42,7 @@ pub(crate) fn wrap(segment: u32, record: &Record) -> Record {
 }
 
 /// The result has its own copy of the bytes, and so keeps no stored batch in memory.
-fn unwrap(kept: &Record) -> Option<(u32, Record)> {
+pub(crate) fn unwrap(kept: &Record) -> Option<(u32, Record)> {
     let segment = u32::from_be_bytes(kept.key.as_deref()?.try_into().ok()?);
     Some((segment, Record::decode(kept.value.as_deref()?).ok()?))
 }

@@ -10,6 +10,7 @@ use geminga_proto::{
     internal::v1::{FollowPosition, FollowedEntries, followed_entries::Entry},
     key_hash::key_hash,
     storage::v1::{EntryHeader, segment_role::Cut},
+    v1::PayloadFormat,
 };
 use geminga_runtime::boxed;
 use prost::Message;
@@ -113,6 +114,29 @@ impl ManagedLedger {
             payload: batch.payload,
         }));
         Ok(reply)
+    }
+
+    /// The batches that a copy would get from this offset on, [converted](Self::convert) to the native format, and the offset for
+    /// the next read (SB9).
+    ///
+    /// # Errors
+    /// [`ReadError`]; may be repeated.
+    #[boxed]
+    pub async fn read_uncopied(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<(Vec<StoredBatch>, Offset), ReadError> {
+        if let Some(cut) = list::cut_at(self.role(), from) {
+            return Ok((Vec::new(), Offset(cut.next_offset)));
+        }
+        let stored = self.exported(from, self.stable_offset(), bytes_max).await?;
+        let end = stored.last().map(StoredBatch::end);
+        let (batches, is_all) =
+            self.convert(stored, PayloadFormat::Native, from, bytes_max).await?;
+        let next = if is_all { end } else { batches.last().map(StoredBatch::end) };
+        let empty = || ReadError::Unavailable("an empty answer".into());
+        Ok((batches, next.filter(|next| *next > from).ok_or_else(empty)?))
     }
 
     /// Notes that the standby has everything below this offset, for [`crate::TierPolicy::mirror_hold_ms`]. It is not stored.
