@@ -166,6 +166,9 @@ resources! {
     POST "/v1/mirrors/{mirror}/check" check_mirror("geminga.admin.v1" CheckMirrorRequest) -> CheckMirrorResponse [MIRROR] in mirrors;
     POST "/v1/mirrors/{mirror}/release" release_group("geminga.admin.v1" ReleaseGroupRequest) -> ReleaseGroupResponse [MIRROR] in mirrors;
     POST "/v1/mirrors/{mirror}/promote" promote_mirror("geminga.admin.v1" PromoteMirrorRequest) -> PromoteMirrorResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/switch" switch_mirror("geminga.admin.v1" SwitchMirrorRequest) -> SwitchMirrorResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/failback" fail_back_mirror("geminga.admin.v1" FailBackMirrorRequest) -> FailBackMirrorResponse [MIRROR] in mirrors;
+    POST "/v1/mirrors/{mirror}/tail" mirror_tail("geminga.admin.v1" MirrorTailRequest) -> MirrorTailResponse [MIRROR] in mirrors;
     GET "/v1/cluster" describe_cluster("geminga.admin.v1" DescribeClusterRequest) -> Cluster [];
     GET "/v1/brokers" list_brokers("geminga.admin.v1" ListBrokersRequest) -> ListBrokersResponse [];
     POST "/v1/brokers/{id}/drain" drain_broker("geminga.admin.v1" DrainBrokerRequest) -> DrainBrokerResponse [ID];

@@ -15,6 +15,7 @@ use geminga_proto::{
         access_server::AccessServer, admin_server::AdminServer, amqp_server::AmqpServer,
         console_server::ConsoleServer, mirrors_server::MirrorsServer,
     },
+    internal::v1::mirror_source_server::MirrorSourceServer,
     v1::{
         discovery_server::DiscoveryServer, half_messages_server::HalfMessagesServer,
         messages_server::MessagesServer, publisher_server::PublisherServer,
@@ -32,6 +33,9 @@ use crate::{
     connection,
     services::{AmqpService, MirrorsService, Services},
 };
+
+/// Enough for the positions of 10,000 segments.
+const MIRROR_REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// The names that balancers ask about: the whole server, and each service.
 const HEALTH_OF: [&str; 10] = [
@@ -109,6 +113,10 @@ pub fn routes(
         .add_service(
             MirrorsServer::new(MirrorsService(core.clone(), mirrors.clone()))
                 .max_decoding_message_size(REQUEST_BYTES_MAX),
+        )
+        .add_service(
+            MirrorSourceServer::new(MirrorsService(core.clone(), mirrors.clone()))
+                .max_decoding_message_size(MIRROR_REQUEST_BYTES_MAX),
         )
         .add_service(ConsoleServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AdminServer::new(services()).max_decoding_message_size(REQUEST_BYTES_MAX))

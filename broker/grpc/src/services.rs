@@ -10,6 +10,7 @@ use geminga_proto::{
         self as admin, access_server::Access, admin_server::Admin, amqp_server::Amqp,
         console_server::Console, mirrors_server::Mirrors,
     },
+    internal::v1::{SourceReply, SourceRequest, mirror_source_server::MirrorSource},
     v1::{
         self, discovery_server::Discovery, half_messages_server::HalfMessages,
         messages_server::Messages, publisher_server::Publisher, schemas_server::Schemas,
@@ -337,9 +338,17 @@ service! {
     }
 }
 
-/// Implements the service of the mirrors.
+/// Implements the services of the mirrors.
 #[derive(Debug)]
 pub(crate) struct MirrorsService(pub(crate) CoreHandle, pub(crate) geminga_mirror::Mirrors);
+
+#[tonic::async_trait]
+impl MirrorSource for MirrorsService {
+    async fn ask(&self, request: Request<SourceRequest>) -> Answer<SourceReply> {
+        let session = self.0.session_of(request.extensions());
+        Ok(Response::new(self.1.answer(session, request.into_inner()).await?))
+    }
+}
 
 /// Implements `Mirrors`, with a span for each RPC.
 macro_rules! mirrors {
@@ -366,4 +375,7 @@ mirrors! {
     check_mirror(CheckMirrorRequest) -> CheckMirrorResponse;
     release_group(ReleaseGroupRequest) -> ReleaseGroupResponse;
     promote_mirror(PromoteMirrorRequest) -> PromoteMirrorResponse;
+    switch_mirror(SwitchMirrorRequest) -> SwitchMirrorResponse;
+    fail_back_mirror(FailBackMirrorRequest) -> FailBackMirrorResponse;
+    mirror_tail(MirrorTailRequest) -> MirrorTailResponse;
 }

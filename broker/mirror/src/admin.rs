@@ -11,6 +11,7 @@ use geminga_proto::{
     MIRRORS_SINCE,
     access::{Action, Scope},
     admin::v1::{self as pb, MirrorCredentials, MirrorSpec},
+    internal::v1::{SourceReply, SourceRequest},
     names::NamespaceName,
     reason::Reason,
     storage::v1::{MirrorDefinition, mirror_value::Part},
@@ -19,6 +20,7 @@ use geminga_runtime::{boxed, watch};
 use prost::Message;
 
 use crate::{
+    cluster::{self, failback, force, pair, serve, switch},
     context::{Context, credentials_of},
     kafka::{
         check, groups,
@@ -32,6 +34,7 @@ use crate::{
 };
 
 const MIRRORS_MAX: usize = 64;
+const UNSTORED: Revision = Revision(-1);
 
 /// The mirrors at one broker. Cheap to clone.
 #[derive(Clone)]
@@ -54,6 +57,11 @@ impl Mirrors {
         }))
     }
 
+    /// Answers the mirror of another cluster.
+    pub fn answer(&self, session: Session, request: SourceRequest) -> Call<'static, SourceReply> {
+        serve::answer(Arc::clone(&self.0.context.access), session, request)
+    }
+
     #[must_use]
     pub fn admin(&self, session: Session) -> MirrorsAdmin {
         MirrorsAdmin { runner: self.0.clone(), session }
@@ -73,10 +81,14 @@ impl AdminCall {
         Self { change: None, flaw: None }
     }
 
+    fn changing_if(is_change: bool, request: &dyn fmt::Debug) -> Self {
+        if is_change { Self::changing(request, None) } else { Self::reading() }
+    }
+
     fn changing(request: &dyn fmt::Debug, spec: Option<&MirrorSpec>) -> Self {
         Self {
             change: Some(format!("{request:?}")),
-            flaw: spec::source_of(spec).err().filter(|_| spec.is_some()),
+            flaw: spec::check(spec).err().filter(|_| spec.is_some()),
         }
     }
 }
@@ -109,9 +121,8 @@ impl MirrorsAdmin {
         administer(&self.session, &call, async move {
             let pb::CreateMirrorRequest { name, spec, credentials } = request;
             spec::check_name(&name)?;
-            let (access, too_new) =
-                (self.access(), "mirrors are not available until every node is upgraded");
-            access.handle().require_feature_level(MIRRORS_SINCE, too_new).await?;
+            let access = self.access();
+            access.handle().require_feature_level(MIRRORS_SINCE, spec::TOO_NEW).await?;
             let all = store::read_below(access, keys::mirrors()).await?;
             if let Some(stored) = all.get(&name) {
                 if stored.definition.spec != spec || stored.definition.deleting {
@@ -132,9 +143,15 @@ impl MirrorsAdmin {
                 created_at_ms: access.handle().now_ms(),
                 ..Default::default()
             };
-            let mirror = self.trial(&name, &definition)?;
-            access.check_namespace(&mirror.namespace).await?;
-            definition.source_cluster_id = mirror.source.layout(Some(Vec::new())).await?.cluster_id;
+            definition.source_cluster_id = if spec::cluster_of(definition.spec.as_ref()).is_some() {
+                let mirror = self.of_cluster(&name, &definition)?;
+                pair::check_unclaimed(&mirror, &all)?;
+                pair::begin(&mirror).await?
+            } else {
+                let mirror = self.trial(&name, &definition)?;
+                access.check_namespace(&mirror.namespace).await?;
+                mirror.source.layout(Some(Vec::new())).await?.cluster_id
+            };
             let stored = self.define(&name, definition, None).await?;
             tracing::info!(
                 mirror = name,
@@ -158,16 +175,19 @@ impl MirrorsAdmin {
     ) -> Call<'_, pb::CheckMirrorResponse> {
         administer(&self.session, &AdminCall::reading(), async move {
             let pb::CheckMirrorRequest { name, spec, credentials } = request;
-            let (mirror, stored) = match spec {
-                Some(_) => (
-                    self.trial(
-                        &name,
-                        &MirrorDefinition { spec, credentials, ..Default::default() },
-                    )?,
-                    StoredMirror::default(),
-                ),
+            let stored = match spec {
+                Some(_) => StoredMirror {
+                    definition: MirrorDefinition { spec, credentials, ..Default::default() },
+                    revision: UNSTORED,
+                    ..Default::default()
+                },
                 None => self.open(&name).await?,
             };
+            if stored.is_of_cluster() {
+                let mirror = self.of_cluster(&name, &stored.definition)?;
+                return pair::check(&mirror).await;
+            }
+            let mirror = self.runner.mirror(&name, &stored)?;
             check::run(&mirror, &stored).await
         })
     }
@@ -175,6 +195,10 @@ impl MirrorsAdmin {
     pub fn describe_mirror(&self, request: pb::DescribeMirrorRequest) -> Call<'_, pb::Mirror> {
         administer(&self.session, &AdminCall::reading(), async move {
             let stored = self.read(&request.name).await?;
+            if stored.is_of_cluster() {
+                let mirror = self.of_cluster(&request.name, &stored.definition)?;
+                return cluster::status::describe(&mirror, &stored).await;
+            }
             match self.runner.mirror(&request.name, &stored) {
                 Ok(mirror) => status::describe(&mirror, &stored).await,
                 Err(error) => Ok(pb::Mirror {
@@ -201,7 +225,13 @@ impl MirrorsAdmin {
     ) -> Call<'_, pb::ReleaseGroupResponse> {
         let call = AdminCall::changing(&request, None);
         administer(&self.session, &call, async move {
-            let (mirror, stored) = self.open(&request.name).await?;
+            let stored = self.open(&request.name).await?;
+            if stored.is_of_cluster() {
+                return Err(Refusal::request(
+                    "between two Geminga clusters all groups move together: switch the mirror",
+                ));
+            }
+            let mirror = self.runner.mirror(&request.name, &stored)?;
             groups::release(&mirror, &stored, &request.group).await
         })
     }
@@ -210,14 +240,48 @@ impl MirrorsAdmin {
         &self,
         request: pb::PromoteMirrorRequest,
     ) -> Call<'_, pb::PromoteMirrorResponse> {
-        let call = if request.validate_only {
-            AdminCall::reading()
-        } else {
-            AdminCall::changing(&request, None)
-        };
+        let call = AdminCall::changing_if(!request.validate_only, &request);
         administer(&self.session, &call, async move {
-            let (mirror, stored) = self.open(&request.name).await?;
+            let stored = self.open(&request.name).await?;
+            if stored.is_of_cluster() {
+                let mirror = self.of_cluster(&request.name, &stored.definition)?;
+                return force::promote(&mirror, &request).await;
+            }
+            let mirror = self.runner.mirror(&request.name, &stored)?;
             promote::run(&mirror, &stored, &request).await
+        })
+    }
+
+    pub fn switch_mirror(
+        &self,
+        request: pb::SwitchMirrorRequest,
+    ) -> Call<'_, pb::SwitchMirrorResponse> {
+        let call = AdminCall::changing(&request, None);
+        administer(&self.session, &call, async move {
+            let stored = self.open(&request.name).await?;
+            let mirror = self.of_cluster(&request.name, &stored.definition)?;
+            switch::request(&mirror, &request).await
+        })
+    }
+
+    pub fn fail_back_mirror(
+        &self,
+        request: pb::FailBackMirrorRequest,
+    ) -> Call<'_, pb::FailBackMirrorResponse> {
+        let call = AdminCall::changing_if(!request.validate_only, &request);
+        administer(&self.session, &call, async move {
+            let stored = self.open(&request.name).await?;
+            let mirror = self.of_cluster(&request.name, &stored.definition)?;
+            failback::request(&mirror, &request).await
+        })
+    }
+
+    pub fn mirror_tail(&self, request: pb::MirrorTailRequest) -> Call<'_, pb::MirrorTailResponse> {
+        let call = AdminCall::changing_if(request.republish, &request);
+        administer(&self.session, &call, async move {
+            let stored = self.open(&request.name).await?;
+            let mirror = self.of_cluster(&request.name, &stored.definition)?;
+            failback::tail(&mirror, &request).await
         })
     }
 
@@ -237,12 +301,23 @@ impl MirrorsAdmin {
     }
 
     fn summary(&self, name: &str, stored: &StoredMirror) -> pb::Mirror {
-        status::summary(name, stored, self.access().handle().now_ms())
+        match stored.is_of_cluster() {
+            true => cluster::status::summary(self.access(), name, stored),
+            false => status::summary(name, stored, self.access().handle().now_ms()),
+        }
+    }
+
+    fn of_cluster(
+        &self,
+        name: &str,
+        definition: &MirrorDefinition,
+    ) -> Result<Arc<cluster::mirror::Mirror>, Refusal> {
+        cluster::mirror::Mirror::new(&self.runner.context, name, definition)
     }
 
     /// A mirror that is not stored, and so can write nothing.
     fn trial(&self, name: &str, definition: &MirrorDefinition) -> Result<Arc<Mirror>, Refusal> {
-        Mirror::new(&self.runner.context, name, definition, Revision(-1))
+        Mirror::new(&self.runner.context, name, definition, UNSTORED)
     }
 
     #[boxed]
@@ -252,24 +327,18 @@ impl MirrorsAdmin {
     }
 
     #[boxed]
-    async fn open(&self, name: &str) -> Result<(Arc<Mirror>, StoredMirror), Refusal> {
+    async fn open(&self, name: &str) -> Result<StoredMirror, Refusal> {
         let stored = self.read(name).await?;
-        if stored.definition.deleting {
-            return Err(Refusal::new(
-                Reason::MirrorNotFound,
-                format!("the mirror {name} is being deleted"),
-            ));
-        }
-        Ok((self.runner.mirror(name, &stored)?, stored))
+        if stored.definition.deleting { Err(store::being_deleted(name)) } else { Ok(stored) }
     }
 
-    /// Writes a definition in place of the revision `known`. The credentials are encrypted if there is a key.
+    /// Writes a definition in place of the known one. The credentials are encrypted if there is a key.
     #[boxed]
     async fn define(
         &self,
         name: &str,
         given: MirrorDefinition,
-        known: Option<Revision>,
+        known: Option<&StoredMirror>,
     ) -> Result<StoredMirror, Refusal> {
         let definition = match given
             .credentials
@@ -282,13 +351,14 @@ impl MirrorsAdmin {
             None => given,
         };
         let key = keys::mirror_part(name, store::DEFINITION);
-        let unchanged = known.map_or_else(
-            || Compare::Absent(key.clone()),
-            |known| Compare::ModRevision(key.clone(), known),
-        );
-        let txn = Txn::new()
-            .when(unchanged)
+        let mut txn = Txn::new()
+            .when(store::unchanged(key.clone(), known.map(|known| known.revision)))
             .then(store::change(key, Some(Part::Definition(definition.clone()))));
+        // No switch has begun since the deletion was checked.
+        if let Some(known) = known.filter(|_| definition.deleting) {
+            let course = keys::mirror_part(name, store::COURSE);
+            txn = txn.when(store::unchanged(course, known.course_revision));
+        }
         // An earlier attempt of this write may cause a conflict (MD3).
         self.access().commit(&txn).await?;
         let stored = self.read(name).await?;
@@ -303,15 +373,8 @@ impl MirrorsAdmin {
         given: Option<MirrorCredentials>,
     ) -> Result<pb::Mirror, Refusal> {
         let stored = self.read(name).await?;
-        let (old, new) =
-            (spec::source_of(stored.definition.spec.as_ref())?, spec::source_of(spec.as_ref())?);
-        if old.namespace != new.namespace {
-            return Err(Refusal::request(
-                "a mirror's namespace cannot change: create another mirror",
-            ));
-        }
-        let (is_alike, kept) =
-            (spec::connects_alike(old, new), credentials_of(self.access(), &stored.definition));
+        let is_alike = spec::connects_alike(stored.definition.spec.as_ref(), spec.as_ref())?;
+        let kept = credentials_of(self.access(), &stored.definition);
         let credentials = match given {
             Some(given) => given,
             None if is_alike || kept == Ok(MirrorCredentials::default()) => kept.clone()?,
@@ -333,14 +396,22 @@ impl MirrorsAdmin {
             spec,
             credentials: Some(credentials),
             encrypted_credentials: Default::default(),
-            ..stored.definition
+            ..stored.definition.clone()
         };
-        let mirror = self.trial(name, &definition)?;
         // Lost credentials can be replaced while the source is down, so that a forced promotion stays possible.
-        if !is_same_connection && kept.is_ok() {
-            mirror.source.layout(Some(Vec::new())).await?;
+        let connects = !is_same_connection && kept.is_ok();
+        if stored.is_of_cluster() {
+            let mirror = self.of_cluster(name, &definition)?;
+            if connects || mirror.link.is_err() {
+                mirror.theirs().await?;
+            }
+        } else {
+            let mirror = self.trial(name, &definition)?;
+            if connects {
+                mirror.source.layout(Some(Vec::new())).await?;
+            }
         }
-        let stored = self.define(name, definition, Some(stored.revision)).await?;
+        let stored = self.define(name, definition, Some(&stored)).await?;
         tracing::info!(mirror = name, "mirror updated");
         Ok(self.summary(name, &stored))
     }
@@ -354,8 +425,13 @@ impl MirrorsAdmin {
     }
 
     #[boxed]
-    async fn delete(&self, name: &str, with_topics: bool) -> Result<(), Refusal> {
-        let (access, stored) = (self.access(), self.read(name).await?);
+    async fn delete_topics(
+        &self,
+        name: &str,
+        stored: &StoredMirror,
+        with_topics: bool,
+    ) -> Result<StoredMirror, Refusal> {
+        let access = self.access();
         let namespace =
             NamespaceName::parse(&spec::source_of(stored.definition.spec.as_ref())?.namespace)?;
         for record in stored.topics.values() {
@@ -370,9 +446,7 @@ impl MirrorsAdmin {
                 return Err(Refusal::new(Reason::NotEmpty, message));
             }
         }
-        // From here on no round writes a key.
-        let deleting = MirrorDefinition { deleting: true, ..stored.definition };
-        let stored = self.define(name, deleting, Some(stored.revision)).await?;
+        let stored = self.mark_deleting(name, stored).await?;
         let session = access.mirror_session();
         for record in stored.topics.values() {
             let found = access.find_topic(&topic_name(&namespace, &record.name)?).await?;
@@ -385,6 +459,43 @@ impl MirrorsAdmin {
                 access.promote(&topic).await?;
             }
         }
+        Ok(stored)
+    }
+
+    #[boxed]
+    async fn unpair(
+        &self,
+        name: &str,
+        stored: &StoredMirror,
+        with_topics: bool,
+    ) -> Result<StoredMirror, Refusal> {
+        let mirror = self.of_cluster(name, &stored.definition)?;
+        let before = mirror.access.pairings(&mirror.namespaces).await?;
+        let ends = pair::check_end(&mirror, with_topics).await?;
+        let stored = self.mark_deleting(name, stored).await?;
+        if ends {
+            pair::end(&mirror, before).await?;
+        }
+        Ok(stored)
+    }
+
+    /// From here on no round writes a key.
+    async fn mark_deleting(
+        &self,
+        name: &str,
+        stored: &StoredMirror,
+    ) -> Result<StoredMirror, Refusal> {
+        let deleting = MirrorDefinition { deleting: true, ..stored.definition.clone() };
+        self.define(name, deleting, Some(stored)).await
+    }
+
+    #[boxed]
+    async fn delete(&self, name: &str, with_topics: bool) -> Result<(), Refusal> {
+        let (access, stored) = (self.access(), self.read(name).await?);
+        let stored = match stored.is_of_cluster() {
+            true => self.unpair(name, &stored, with_topics).await?,
+            false => self.delete_topics(name, &stored, with_topics).await?,
+        };
         let definition = keys::mirror_part(name, store::DEFINITION);
         let (_, mut items) = read_all(access.store(), &keys::mirror(name)).await?;
         items.sort_by_key(|item| item.key == definition);

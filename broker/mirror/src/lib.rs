@@ -12,6 +12,7 @@ mod store;
 
 mod context;
 
+mod cluster;
 mod kafka;
 
 mod run;

@@ -1,5 +1,6 @@
 //! The metrics of mirrors. Only the broker that leads a mirror's rounds exports its gauges.
 
+use geminga_proto::admin::v1::MirrorState;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -22,6 +23,10 @@ geminga_runtime::metrics! {
         diverged: Family<OfMirror, Gauge> = "geminga_broker_mirror_diverged_topics", "Topics whose copying has stopped because their source was replaced or truncated";
         missed: Family<OfMirror, Gauge> = "geminga_broker_mirror_incomplete_topics", "Standby topics whose source deleted offsets before they were copied";
         written: Family<OfMirror, Gauge> = "geminga_broker_mirror_written_after_promotion", "Topics promoted in the last day whose source has received messages since";
+        writable: Family<OfMirror, Gauge> = "geminga_broker_mirror_writable", "1 while this cluster is the writable one of a mirror between two clusters";
+        switching: Family<OfMirror, Gauge> = "geminga_broker_mirror_switching", "1 while a planned switch is neither complete nor cancelled";
+        forced: Family<OfMirror, Gauge> = "geminga_broker_mirror_forced", "1 from a forced promotion until the other cluster stands by; both may be writable";
+        needs_fail_back: Family<OfMirror, Gauge> = "geminga_broker_mirror_needs_fail_back", "1 from the other cluster's forced promotion until the fail-back here is complete";
     }
     init = Self::start_at_zero;
 }
@@ -36,6 +41,8 @@ pub(crate) struct Gauges {
     pub diverged: u32,
     pub missed: u32,
     pub written: u32,
+    /// Only for a mirror between two clusters.
+    pub state: MirrorState,
 }
 
 impl MirrorMetrics {
@@ -62,6 +69,7 @@ impl MirrorMetrics {
     /// None removes the series.
     pub(crate) fn show(&self, mirror: &str, gauges: Option<Gauges>) {
         let values = gauges.unwrap_or_default();
+        let is = |state: MirrorState| u64::from(values.state == state);
         for (series, value) in [
             (&self.lag, values.lag_ms / 1_000),
             (&self.lag_offsets, values.lag_offsets),
@@ -70,6 +78,10 @@ impl MirrorMetrics {
             (&self.diverged, u64::from(values.diverged)),
             (&self.missed, u64::from(values.missed)),
             (&self.written, u64::from(values.written)),
+            (&self.writable, is(MirrorState::Writable) + is(MirrorState::Forced)),
+            (&self.switching, is(MirrorState::Switching)),
+            (&self.forced, is(MirrorState::Forced)),
+            (&self.needs_fail_back, is(MirrorState::NeedsFailBack) + is(MirrorState::FailingBack)),
         ] {
             if gauges.is_some() {
                 series.get_or_create(&of(mirror)).set(value.cast_signed());

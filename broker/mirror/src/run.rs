@@ -11,8 +11,10 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::{
+    cluster,
     context::Context,
     kafka::{assign, mirror::Mirror, rounds, status},
+    spec,
     store::{self, StoredMirror},
 };
 
@@ -100,18 +102,31 @@ impl Runner {
 
     #[boxed]
     async fn work(&self, name: &str, definition: &MirrorDefinition, revision: Revision) {
-        let mirror = loop {
-            match Mirror::new(&self.context, name, definition, revision) {
-                Ok(mirror) => break mirror,
-                Err(error) => {
-                    tracing::error!(mirror = name, %error, "the mirror cannot start; will retry")
-                }
-            }
+        while let Err(error) = self.copy(name, definition, revision).await {
+            tracing::error!(mirror = name, %error, "the mirror cannot start; will retry");
             self.context.metrics.count_error(name);
             sleep(START_AGAIN_AFTER).await;
-        };
-        self.running.lock().insert(name.to_owned(), Arc::clone(&mirror));
-        join(assign::run(Arc::clone(&mirror)), rounds::run(&mirror)).await;
+        }
+    }
+
+    /// Runs until it is dropped, if it can start.
+    #[boxed]
+    async fn copy(
+        &self,
+        name: &str,
+        definition: &MirrorDefinition,
+        revision: Revision,
+    ) -> Result<(), Refusal> {
+        if spec::cluster_of(definition.spec.as_ref()).is_some() {
+            let mirror = cluster::mirror::Mirror::new(&self.context, name, definition)?;
+            mirror.link.as_ref().map_err(Refusal::clone)?;
+            join(cluster::follow::run(Arc::clone(&mirror)), cluster::lead::run(mirror)).await;
+        } else {
+            let mirror = Mirror::new(&self.context, name, definition, revision)?;
+            self.running.lock().insert(name.to_owned(), Arc::clone(&mirror));
+            join(assign::run(Arc::clone(&mirror)), rounds::run(&mirror)).await;
+        }
+        Ok(())
     }
 
     /// Apart from the rounds, so that the lag grows while one is stuck.
@@ -119,11 +134,12 @@ impl Runner {
         let Context { access, metrics, cache } = &self.context;
         loop {
             let (leads, now_ms) = (access.leads(name), access.handle().now_ms());
-            let gauges = cache
-                .borrow()
-                .get(name)
-                .filter(|_| leads)
-                .map(|stored| status::gauges(stored, now_ms));
+            let gauges = cache.borrow().get(name).filter(|_| leads).map(|stored| {
+                match stored.is_of_cluster() {
+                    true => cluster::status::gauges(access, stored),
+                    false => status::gauges(stored, now_ms),
+                }
+            });
             metrics.show(name, gauges);
             sleep(GAUGES_EVERY).await;
         }

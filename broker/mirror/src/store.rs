@@ -7,13 +7,15 @@ use geminga_core::{
     extension::{CoreAccess, Seen, newer, read_all},
 };
 use geminga_metadata::{
-    Change, Key, KeyValue, Op, Revision,
+    Change, Compare, Key, KeyValue, Op, Revision,
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
+    admin::v1::{MirrorSpec, mirror_spec::Source},
     reason::Reason,
     storage::v1::{
-        MirrorDefinition, MirrorRound, MirrorValue, MirroredAcl, MirroredTopic, mirror_value::Part,
+        MirrorCourse, MirrorDefinition, MirrorRound, MirrorValue, MirroredAcl, MirroredTopic,
+        mirror_value::Part,
     },
 };
 use geminga_runtime::boxed;
@@ -21,6 +23,7 @@ use prost::Message;
 
 const FORMAT: u32 = 1;
 pub(crate) const DEFINITION: &str = "definition";
+pub(crate) const COURSE: &str = "course";
 /// These precede a name.
 pub(crate) const TOPIC: &str = "topic.";
 pub(crate) const GROUP: &str = "group.";
@@ -36,12 +39,22 @@ pub(crate) struct StoredMirror {
     /// That of the definition.
     pub revision: Revision,
     pub round: MirrorRound,
+    pub round_revision: Option<Revision>,
+    pub course: MirrorCourse,
+    pub course_revision: Option<Revision>,
     pub topics: BTreeMap<String, MirroredTopic>,
     /// The time of each group's release.
     pub released: BTreeMap<String, u64>,
     pub acls: BTreeMap<String, MirroredAcl>,
     /// Some key has a later format.
     pub is_newer: bool,
+}
+
+impl StoredMirror {
+    /// Whether its source is a Geminga cluster.
+    pub(crate) fn is_of_cluster(&self) -> bool {
+        matches!(self.definition.spec, Some(MirrorSpec { source: Some(Source::Geminga(_)), .. }))
+    }
 }
 
 pub(crate) type StoredMirrors = BTreeMap<String, StoredMirror>;
@@ -62,6 +75,14 @@ pub(crate) fn change(key: Key, part: Option<Part>) -> Op {
     }
 }
 
+/// The condition that a key is as it was read.
+pub(crate) fn unchanged(key: Key, revision: Option<Revision>) -> Compare {
+    match revision {
+        Some(revision) => Compare::ModRevision(key, revision),
+        None => Compare::Absent(key),
+    }
+}
+
 fn put(all: &mut StoredMirrors, item: &KeyValue) {
     let Some(ParsedKey::Mirror(name, part)) = keys::parse(&item.key) else { return };
     let stored = all.entry(name).or_default();
@@ -69,7 +90,12 @@ fn put(all: &mut StoredMirrors, item: &KeyValue) {
         Some(Part::Definition(found)) => {
             (stored.definition, stored.revision) = (found, item.mod_revision)
         }
-        Some(Part::Round(round)) => stored.round = round,
+        Some(Part::Round(round)) => {
+            (stored.round, stored.round_revision) = (round, Some(item.mod_revision))
+        }
+        Some(Part::Course(course)) => {
+            (stored.course, stored.course_revision) = (course, Some(item.mod_revision))
+        }
         Some(Part::Topic(topic)) => stored.topics.extend([(topic.name.clone(), topic)]),
         Some(Part::Group(group)) => stored.released.extend([(group.name, group.released_at_ms)]),
         Some(Part::Acl(acl)) => stored.acls.extend([(part, acl)]),
@@ -113,6 +139,10 @@ pub(crate) async fn read_below(access: &CoreAccess, prefix: Key) -> Result<Store
 pub(crate) async fn read(access: &CoreAccess, name: &str) -> Result<StoredMirror, Refusal> {
     let missing = || Refusal::new(Reason::MirrorNotFound, format!("there is no mirror {name}"));
     read_below(access, keys::mirror(name)).await?.remove(name).ok_or_else(missing)
+}
+
+pub(crate) fn being_deleted(name: &str) -> Refusal {
+    Refusal::new(Reason::MirrorNotFound, format!("the mirror {name} is being deleted"))
 }
 
 pub(crate) fn conflict() -> Refusal {

@@ -136,7 +136,12 @@ impl Cluster {
     }
 
     pub(crate) async fn start_as(change: impl FnOnce(&mut Settings)) -> Self {
-        let (random, tasks) = (Random::from_seed(1), Tasks::new("test"));
+        Self::start_seeded(1, change).await
+    }
+
+    /// Clusters with different seeds have different ids.
+    pub(crate) async fn start_seeded(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
+        let (random, tasks) = (Random::from_seed(seed), Tasks::new("test"));
         let (read, reads_by_key) = (Arc::default(), ReadsByKey::default());
         let store = Arc::new(MemoryStore::new());
         let memory: SharedStore =

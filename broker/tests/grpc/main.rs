@@ -50,6 +50,7 @@ mod rocketmq;
 mod schemas;
 mod sends;
 mod splitting;
+mod standby;
 mod store_costs;
 mod streams;
 mod tier;

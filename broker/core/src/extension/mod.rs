@@ -25,6 +25,7 @@ mod metadata;
 mod owners;
 mod pairing;
 mod queues;
+mod remote;
 mod secrets;
 mod standby;
 mod tails;
@@ -33,6 +34,7 @@ pub use self::{
     admission::{Caller, Declarer, PublishMemory, PublishQuota, administer},
     brokers::PresentPeriod,
     copier::{Copier, EntryCopier},
+    remote::OtherCluster,
     standby::{CopiedCommit, GroupCopy},
 };
 pub use crate::{

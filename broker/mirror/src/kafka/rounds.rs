@@ -74,7 +74,8 @@ impl Leader {
                 mirror.access.promote(&topic).await?;
             }
         }
-        let mut round = MirrorRound { error: String::new(), problems: Vec::new(), ..stored.round };
+        let mut round =
+            MirrorRound { error: String::new(), problems: Vec::new(), ..stored.round.clone() };
         let trace = TraceContext::root(mirror.access.handle().random(), true);
         let span = MessageSpan::below(&trace, "mirror round", SpanKind::Client, "process");
         let outcome = self.copy(mirror, &stored, &mut round).await;

@@ -94,7 +94,9 @@ async fn every_request_is_allowed_to_just_those_whom_the_matrix_names_directly_r
     let (pool, mut wrong) =
         (DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("sound"), Vec::new());
     // Requests relayed for Kafka clients need the permissions of the original requests: see kafka/access.rs.
-    let services = pool.services().filter(|service| service.name() != "KafkaRelay");
+    // Those of another cluster's mirror have no path in REST: see standby/mirrors.rs.
+    let services =
+        pool.services().filter(|service| !["KafkaRelay", "MirrorSource"].contains(&service.name()));
     for method in services.flat_map(|service| service.methods().collect::<Vec<_>>()) {
         // The names of their calls are those of other services too.
         let service = match method.parent_service().name() {

@@ -1,0 +1,354 @@
+//! Copies the entries of the segments that this broker owns. They are spread over *lanes*, each a task with one long poll at a time.
+//!
+//! A lane asks only from durable ends, because the source releases what lies below them. It loads a segment only to store entries.
+
+use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use geminga_core::Refusal;
+use geminga_proto::{
+    ids::{Offset, SegmentId},
+    internal::v1::{FollowPosition, FollowRequest, FollowedEntries, followed_entries::Entry},
+    storage::v1::{EntryHeader, mirror_course::Missed},
+};
+use geminga_records::StoredBatch;
+use geminga_runtime::{backoff::Backoff, boxed, watch};
+use prost::Message;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{
+    mirror::{History, Mirror, diverged},
+    not_ready, segment_id,
+};
+use crate::{DIVERGED, context::Changes, pace::Pace, store};
+
+/// Each request names all segments of its lane, so more segments get more lanes.
+const SEGMENTS_PER_LANE: usize = 128;
+const LANES_MIN: usize = 4;
+const LANES_MAX: usize = 32;
+/// The other lanes wait for this one (SB4), so it waits for no memory or bandwidth.
+const REGISTRY_LANE: u64 = u64::MAX;
+const STORED_AT_ONCE: usize = 128;
+/// A poll holds the memory for its answer, so a quiet lane asks for little.
+const BYTES_MIN: u64 = 256 << 10;
+const WAIT_MS: u32 = 1_000;
+const RETRY_MS: u32 = 50;
+const RETRY_AFTER: Duration = Duration::from_millis(RETRY_MS as u64);
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+const ASSIGN_EVERY: Duration = Duration::from_secs(5);
+const MISSED_MAX: usize = 50;
+
+pub(crate) fn position(id: SegmentId, from: u64) -> FollowPosition {
+    FollowPosition { topic: id.topic.0, segment: id.segment, from, last_batch: Bytes::new() }
+}
+
+/// Also sets this broker's part of the bandwidth.
+fn by_lane(mirror: &Mirror, pace: &Pace) -> BTreeMap<u64, Vec<SegmentId>> {
+    let (access, names) = (&mirror.access, &mirror.namespaces);
+    let mut ids: Vec<_> = names.iter().flat_map(|name| access.cached_segments_in(name)).collect();
+    let registries: Vec<_> = names.iter().filter_map(|name| access.cached_registry(name)).collect();
+    let all = ids.len();
+    ids.retain(|id| access.is_placed_here(*id));
+    pace.share(mirror.bytes_per_second, ids.len(), all);
+    let count = (ids.len() / SEGMENTS_PER_LANE).next_power_of_two().clamp(LANES_MIN, LANES_MAX);
+    let mut lanes = BTreeMap::<u64, Vec<SegmentId>>::new();
+    for id in ids {
+        let lane = match registries.contains(&id.topic) {
+            true => REGISTRY_LANE,
+            false => id.topic.0.wrapping_add(id.segment.into()) % count as u64,
+        };
+        lanes.entry(lane).or_default().push(id);
+    }
+    lanes
+}
+
+/// Runs until it is dropped, which ends its tasks.
+#[boxed]
+pub(crate) async fn run(mirror: Arc<Mirror>) {
+    let (pace, mut followed) = (Arc::new(Pace::default()), None);
+    let mut lanes = BTreeMap::<u64, watch::Sender<Vec<SegmentId>>>::new();
+    let mut changes = Changes::new(&mirror.access, &mirror.cache);
+    let mut pairings = mirror.access.cached_pairings().changes();
+    loop {
+        let history = mirror.cached_history();
+        if history != followed {
+            lanes.clear();
+            followed = history;
+        }
+        if let Some(history) = history {
+            let assigned = by_lane(&mirror, &pace);
+            lanes.retain(|number, lane| assigned.contains_key(number) && lane.receiver_count() > 0);
+            for (number, ids) in assigned {
+                let pace = (number != REGISTRY_LANE).then(|| Arc::clone(&pace));
+                let lane =
+                    lanes.entry(number).or_insert_with(|| Lane::start(&mirror, history, pace));
+                if *lane.borrow() != ids {
+                    lane.send_replace(ids);
+                }
+            }
+        }
+        // Changes come in bursts.
+        sleep(RETRY_AFTER).await;
+        tokio::select! {
+            biased;
+            () = changes.next() => {}
+            Ok(()) = pairings.changed() => {}
+            () = sleep(ASSIGN_EVERY) => {}
+        }
+    }
+}
+
+struct Followed {
+    /// None after an error.
+    position: Option<FollowPosition>,
+    retry_at: Instant,
+    pauses: Backoff,
+}
+
+impl Followed {
+    fn at(position: Option<FollowPosition>) -> Self {
+        Self { position, retry_at: Instant::now(), pauses: Backoff::from_millis(20, 2_000) }
+    }
+}
+
+struct Lane {
+    mirror: Arc<Mirror>,
+    history: History,
+    /// None for the registries.
+    pace: Option<Arc<Pace>>,
+    assignments: watch::Receiver<Vec<SegmentId>>,
+    segments: BTreeMap<SegmentId, Followed>,
+    /// The ends that the registries' copies are known to have reached.
+    registries: BTreeMap<u64, u64>,
+    /// The size of the last answer.
+    bytes: u64,
+    /// The last error in the log.
+    logged: String,
+}
+
+impl Lane {
+    /// It ends when the sender is dropped.
+    fn start(
+        mirror: &Arc<Mirror>,
+        history: History,
+        pace: Option<Arc<Pace>>,
+    ) -> watch::Sender<Vec<SegmentId>> {
+        let (sender, assignments) = watch::channel(Vec::new());
+        let mut until_closed = assignments.clone();
+        let mut lane = Self {
+            mirror: Arc::clone(mirror),
+            history,
+            pace,
+            assignments,
+            segments: BTreeMap::new(),
+            registries: BTreeMap::new(),
+            bytes: 0,
+            logged: String::new(),
+        };
+        mirror.access.spawn("mirror lane", async move {
+            tokio::select! {
+                biased;
+                () = async { while until_closed.changed().await.is_ok() {} } => {}
+                () = lane.run() => {}
+            }
+        });
+        sender
+    }
+
+    #[boxed]
+    async fn run(&mut self) {
+        let mut pauses = Backoff::from_millis(50, 1_000);
+        while let Ok(has_changed) = self.assignments.has_changed() {
+            if has_changed {
+                let mut before = take(&mut self.segments);
+                for id in self.assignments.borrow_and_update().iter() {
+                    self.segments
+                        .insert(*id, before.remove(id).unwrap_or_else(|| Followed::at(None)));
+                }
+            }
+            self.find_positions().await;
+            match self.step().await {
+                Ok(()) => pauses.reset(),
+                Err(error) => {
+                    self.fail(None, &error).await;
+                    sleep(pauses.next_pause()).await;
+                }
+            }
+        }
+    }
+
+    #[boxed]
+    async fn fail(&mut self, id: Option<SegmentId>, error: &Refusal) {
+        let mirror = &self.mirror;
+        if let Some(followed) = id.and_then(|id| self.segments.get_mut(&id)) {
+            followed.position = None;
+            followed.retry_at = Instant::now() + followed.pauses.next_pause();
+        }
+        mirror.metrics.count_error(&mirror.name);
+        if error.fact(DIVERGED).is_some() {
+            drop(mirror.diverge(self.history.phases, &error.message).await);
+        } else if self.logged != error.message {
+            let segment = id.map(|id| mirror.in_words(id));
+            tracing::warn!(mirror = mirror.name, segment, %error, "copying was interrupted");
+            self.logged.clone_from(&error.message);
+        }
+    }
+
+    #[boxed]
+    async fn find_positions(&mut self) {
+        let (now, mut calls) = (Instant::now(), Vec::new());
+        for (id, followed) in &self.segments {
+            if followed.position.is_none() && followed.retry_at <= now {
+                calls.push(advance(Arc::clone(&self.mirror), *id, None));
+            }
+        }
+        for (id, outcome) in all_of(calls).await {
+            match outcome {
+                Ok(found) => {
+                    self.segments.entry(id).and_modify(|one| one.position = Some(found));
+                }
+                Err(error) => self.fail(Some(id), &error).await,
+            }
+        }
+    }
+
+    /// Fetches one answer and stores it.
+    #[boxed]
+    async fn step(&mut self) -> Result<(), Refusal> {
+        let mirror = Arc::clone(&self.mirror);
+        let positions: Vec<_> =
+            self.segments.values().filter_map(|one| one.position.clone()).collect();
+        if positions.is_empty() {
+            sleep(RETRY_AFTER).await;
+            return Ok(());
+        }
+        let mut bytes_max = (take(&mut self.bytes) * 4).max(BYTES_MIN).min(mirror.held_bytes_max());
+        let _memory = match &self.pace {
+            Some(pace) => {
+                pace.wait().await;
+                bytes_max = bytes_max.min(pace.fetch_bytes());
+                Some(mirror.access.reserve_copy_bytes(bytes_max).await)
+            }
+            None => None,
+        };
+        let wait_ms = if positions.len() < self.segments.len() { RETRY_MS } else { WAIT_MS };
+        let request = FollowRequest { positions, wait_ms, bytes_max: bytes_max as u32 };
+        let began = Instant::now();
+        let reply = mirror.follow(request, self.history).await?;
+        self.bytes = reply.encoded_len() as u64;
+        if let Some(pace) = &self.pace {
+            pace.charge(self.bytes, began);
+            for (topic, end) in BTreeMap::from_iter(reply.registry_ends) {
+                self.await_registry(topic, end).await?;
+            }
+        }
+        let mut calls = Vec::new();
+        for part in reply.segments {
+            let id = segment_id(part.topic, part.segment);
+            if part.is_diverged {
+                return Err(diverged(format!("{}: {}", mirror.in_words(id), part.error)));
+            }
+            // The round reports an error of the source that lasts.
+            let asked = self.segments.get(&id).and_then(|one| one.position.clone());
+            if let Some(asked) = asked.filter(|_| !part.entries.is_empty()) {
+                calls.push(advance(Arc::clone(&mirror), id, Some((asked, part))));
+            }
+        }
+        if calls.is_empty() {
+            sleep_until(began + RETRY_AFTER).await;
+        }
+        for (id, outcome) in all_of(calls).await {
+            match outcome {
+                Ok(reached) => self.segments.extend([(id, Followed::at(Some(reached)))]),
+                Err(error) => self.fail(Some(id), &error).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// No message precedes its schema (SB4).
+    #[boxed]
+    async fn await_registry(&mut self, topic: u64, end: u64) -> Result<(), Refusal> {
+        let (began, mut pauses) = (Instant::now(), Backoff::from_millis(2, 100));
+        let reached = self.registries.entry(topic).or_default();
+        while *reached < end {
+            if began.elapsed() > STORE_TIMEOUT {
+                return Err(not_ready("the schemas are not copied yet"));
+            }
+            sleep(pauses.next_pause()).await;
+            *reached = self.mirror.access.segment_ends(&[segment_id(topic, 0)]).await?[0];
+        }
+        Ok(())
+    }
+}
+
+async fn all_of<F: Future>(calls: Vec<F>) -> Vec<F::Output> {
+    stream::iter(calls).buffer_unordered(STORED_AT_ONCE).collect().await
+}
+
+/// Stores the entries that were fetched from a position, if any, and returns the next position.
+#[boxed]
+async fn advance(
+    mirror: Arc<Mirror>,
+    id: SegmentId,
+    fetched: Option<(FollowPosition, FollowedEntries)>,
+) -> (SegmentId, Result<FollowPosition, Refusal>) {
+    let work = async {
+        match fetched {
+            Some((asked, part)) => append(&mirror, asked, part).await,
+            None => mirror.access.segment_ends(&[id]).await.map(|ends| position(id, ends[0])),
+        }
+    };
+    let outcome = timeout(STORE_TIMEOUT, work).await;
+    (id, outcome.unwrap_or_else(|_| Err(not_ready("the segment is still loading or storing"))))
+}
+
+#[boxed]
+async fn append(
+    mirror: &Mirror,
+    asked: FollowPosition,
+    part: FollowedEntries,
+) -> Result<FollowPosition, Refusal> {
+    let id = segment_id(asked.topic, asked.segment);
+    let mut copier = mirror.access.entry_copier(id).await?;
+    // The source must first compare the last batch, which only a loaded segment knows (SB3).
+    if asked.last_batch.is_empty() || asked.from != copier.next_offset() {
+        let actual = copier.position().await?;
+        if actual != asked {
+            return Ok(actual);
+        }
+    }
+    if part.missed > 0 {
+        note_missed(mirror, id, part.missed).await?;
+    }
+    let bytes = part.entries.iter().map(|entry| entry.payload.len() as u64).sum();
+    let messages = part.entries.iter().filter_map(messages_in).sum();
+    copier.append(part).await?;
+    copier.stored().await?;
+    mirror.metrics.count_copied(&mirror.name, messages, bytes);
+    copier.position().await
+}
+
+fn messages_in(entry: &Entry) -> Option<u64> {
+    let header = EntryHeader::decode(entry.header.clone()).ok()?;
+    let batch = StoredBatch { base_offset: Offset(0), header, payload: Bytes::new() };
+    (!batch.is_stand_in()).then(|| batch.messages())
+}
+
+#[boxed]
+async fn note_missed(mirror: &Mirror, id: SegmentId, offsets: u64) -> Result<(), Refusal> {
+    let (standing, topic, name) = (mirror.standing().await?, id.topic.0, mirror.in_words(id));
+    tracing::warn!(
+        mirror = mirror.name,
+        segment = name,
+        offsets,
+        "the source has deleted offsets before they were copied"
+    );
+    let mut course = standing.stored.course.clone();
+    if course.missed.len() >= MISSED_MAX || course.missed.iter().any(|one| one.topic == topic) {
+        return Ok(());
+    }
+    course.missed.push(Missed { topic, name, offsets });
+    if mirror.steer(&standing, course, None).await? { Ok(()) } else { Err(store::conflict()) }
+}

@@ -1,0 +1,179 @@
+//! One broker carries out a mirror's wish, or copies in rounds. Each step starts from the store, so any broker can take the next one.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use geminga_core::Refusal;
+use geminga_proto::storage::v1::{MirrorCourse, mirror_course::Wish};
+use geminga_runtime::{
+    backoff::Backoff,
+    boxed,
+    telemetry::{MessageSpan, SpanKind, TraceContext},
+};
+use tokio::time::sleep;
+
+use super::{
+    failback, force,
+    mirror::{Mirror, Standing},
+    not_ready,
+    round::Leader,
+    switch,
+    users::Users,
+};
+use crate::DIVERGED;
+
+const LEAD_CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// Runs until it is dropped.
+#[boxed]
+pub(crate) async fn run(mirror: Arc<Mirror>) {
+    loop {
+        until_leading_is(&mirror, true).await;
+        let users = Arc::new(Users::default());
+        let mut leader = Leader::new(Arc::clone(&mirror), Arc::clone(&users));
+        tokio::select! {
+            biased;
+            () = until_leading_is(&mirror, false) => {}
+            () = users.run(&mirror) => {}
+            () = lead(&mut leader) => {}
+        }
+    }
+}
+
+async fn until_leading_is(mirror: &Mirror, wanted: bool) {
+    while mirror.access.leads(&mirror.name) != wanted {
+        sleep(LEAD_CHECK_EVERY).await;
+    }
+}
+
+/// Resolves when the course is a later one than was read.
+async fn until_steered(mirror: &Mirror, standing: &Standing) {
+    let (mut changes, read) = (mirror.cache.subscribe(), standing.stored.course_revision);
+    let cached =
+        || mirror.cache.borrow().get(&mirror.name).and_then(|stored| stored.course_revision);
+    while cached() <= read {
+        if changes.changed().await.is_err() {
+            pending::<()>().await;
+        }
+    }
+}
+
+#[boxed]
+async fn lead(leader: &mut Leader) {
+    let (mirror, mut pauses) = (Arc::clone(&leader.mirror), Backoff::from_millis(10, 1_000));
+    let mut pairings = mirror.access.cached_pairings().changes();
+    loop {
+        pairings.mark_unchanged();
+        let standing = match mirror.standing().await {
+            Ok(standing) => standing,
+            Err(error) => {
+                tracing::debug!(mirror = mirror.name, %error, "failed to read the mirror; will retry");
+                sleep(pauses.next_pause()).await;
+                continue;
+            }
+        };
+        (leader.report, leader.standing) = (standing.stored.round.clone(), standing.clone());
+        let step_and_pause = async {
+            let rests = reported_step(leader).await;
+            if rests {
+                pauses.reset();
+            }
+            let pause = if rests { mirror.round_pause() } else { pauses.next_pause() };
+            tokio::select! {
+                biased;
+                Ok(()) = pairings.changed() => {}
+                () = sleep(pause) => {}
+            }
+        };
+        // A cancel or a promotion does not wait for a round that is stuck.
+        let is_steered = tokio::select! {
+            biased;
+            () = step_and_pause => false,
+            () = until_steered(&mirror, &standing) => true,
+        };
+        if is_steered {
+            pauses.reset();
+        }
+    }
+}
+
+/// Returns whether there is nothing to do before the next round.
+#[boxed]
+async fn reported_step(leader: &mut Leader) -> bool {
+    let (mirror, wish) = (Arc::clone(&leader.mirror), leader.standing.wish());
+    let name = match wish {
+        Wish::Unspecified => "mirror round",
+        Wish::Switch | Wish::Cancel | Wish::Align => "mirror switch",
+        Wish::Depose => "mirror promotion",
+        Wish::FailBack => "mirror fail-back",
+    };
+    let trace = TraceContext::root(mirror.access.handle().random(), true);
+    let mut span = MessageSpan::below(&trace, name, SpanKind::Client, "process");
+    if let Some(span) = &mut span {
+        span.set("geminga.mirror.name", mirror.name.clone());
+    }
+    let logged = leader.report.error.clone();
+    leader.report.ballot = leader.standing.stored.course.ballot;
+    leader.report.waiting_for.clear();
+    match step(leader).await {
+        Ok(()) => leader.report.error.clear(),
+        Err(error) => {
+            mirror.metrics.count_error(&mirror.name);
+            if let Some(span) = &mut span {
+                span.failed(error.message.clone());
+            }
+            if error.fact(DIVERGED).is_some() {
+                drop(mirror.diverge(leader.standing.phase_sum(), &error.message).await);
+            }
+            leader.report.error = error.message;
+        }
+    }
+    match leader.report.error.as_str() {
+        error if error == logged => {}
+        "" => tracing::info!(mirror = mirror.name, "the mirror works again"),
+        error => tracing::warn!(mirror = mirror.name, error, "the mirror is failing"),
+    }
+    let is_stored = leader.publish().await.is_ok();
+    is_stored
+        && wish == Wish::Unspecified
+        && leader.report.error.is_empty()
+        && leader.report.waiting_for.is_empty()
+}
+
+#[boxed]
+async fn step(leader: &mut Leader) -> Result<(), Refusal> {
+    let standing = &leader.standing;
+    let is_stopped =
+        standing.pairing.needs_fail_back || !standing.stored.course.diverged.is_empty();
+    match (standing.wish(), standing.pairing.is_standby) {
+        (Wish::Switch, _) => switch::step(leader).await,
+        (Wish::Cancel, _) => switch::resume_source(leader).await,
+        (Wish::Align, _) => switch::finish(leader).await,
+        (Wish::Depose, _) => force::depose(leader).await,
+        (Wish::FailBack, _) => failback::step(leader).await,
+        (Wish::Unspecified, false) => watch_standby(&leader.mirror, &leader.standing).await,
+        (Wish::Unspecified, true) if is_stopped => Ok(()),
+        (Wish::Unspecified, true) => match leader.find_source().await? {
+            Some(history) => leader.round(history).await,
+            None => Ok(()),
+        },
+    }
+}
+
+/// The writable side tries its link, which it needs after a switch.
+#[boxed]
+async fn watch_standby(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
+    let (theirs, course) = (mirror.theirs().await?, &standing.stored.course);
+    if !theirs.is_paired {
+        return Err(not_ready(
+            "the other cluster is no standby any more: create the mirror there again, or delete this one",
+        ));
+    }
+    let source_generation = Some(theirs.generation);
+    if theirs.pairing.is_standby
+        && (course.source_generation != source_generation || !course.diverged.is_empty())
+    {
+        let course = MirrorCourse { source_generation, diverged: String::new(), ..course.clone() };
+        mirror.steer(standing, course, None).await?;
+    }
+    Ok(())
+}

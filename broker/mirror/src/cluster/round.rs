@@ -1,0 +1,389 @@
+//! Copies the catalog and the segments' states, so that no cursor is ahead of the messages that it stands for (SB5, SB6).
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use geminga_core::{Refusal, extension::CopyFence};
+use geminga_metadata::{
+    Txn,
+    keys::{self, MIRROR_ROUND},
+};
+use geminga_proto::{
+    ids::SegmentId,
+    internal::v1::{
+        FollowRequest, SegmentState, StatesRequest,
+        source_request::{Pair, Verb},
+        states_request::Wanted,
+    },
+    storage::v1::{
+        MirrorCourse, MirrorRound, mirror_course::Wish, mirror_round::End, mirror_value::Part,
+    },
+};
+use geminga_runtime::{backoff::Backoff, boxed};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    follow::position,
+    mirror::{History, Mirror, STATES_AT_ONCE, Standing, diverged, wanted},
+    not_ready, segment_id,
+    status::is_visible,
+    users::Users,
+};
+use crate::store;
+
+/// A fact of a refusal: the copy has all but open transactions, which the switch is about to drain.
+pub(crate) const ONLY_TRANSACTIONS: &str = "only_transactions";
+const REVIEW_AFTER: Duration = Duration::from_secs(1);
+/// A round whose copies stand still for so long fails, and frees its memory.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+const BEHIND_MAX: usize = 1_000;
+const PROBLEMS_MAX: usize = 50;
+
+type Ends = BTreeMap<SegmentId, u64>;
+
+/// What this broker's rounds have stored. It only saves work, and holds while no other round and no other phase comes between.
+#[derive(Default)]
+struct Known {
+    number: u64,
+    history: Option<History>,
+    catalog: Bytes,
+    /// Every segment, with the phase of its namespace.
+    segments: BTreeMap<SegmentId, u64>,
+    versions: BTreeMap<SegmentId, Bytes>,
+    /// The copies have reached these.
+    ends: Ends,
+}
+
+/// The broker that leads a mirror.
+pub(crate) struct Leader {
+    pub mirror: Arc<Mirror>,
+    pub users: Arc<Users>,
+    /// As read for this step.
+    pub standing: Standing,
+    /// It is stored after each step.
+    pub report: MirrorRound,
+    /// The time that this round has waited for entries.
+    pub waited: Duration,
+    known: Known,
+}
+
+fn ends_of(states: &[SegmentState]) -> Ends {
+    let existing = states.iter().filter(|state| !state.is_deleted);
+    existing.map(|state| (segment_id(state.topic, state.segment), state.end)).collect()
+}
+
+impl Leader {
+    pub(crate) fn new(mirror: Arc<Mirror>, users: Arc<Users>) -> Self {
+        Self {
+            mirror,
+            users,
+            standing: Standing::default(),
+            report: MirrorRound::default(),
+            waited: Duration::ZERO,
+            known: Known::default(),
+        }
+    }
+
+    /// Stores the report if it has changed. It fails if another broker has written one.
+    #[boxed]
+    pub(crate) async fn publish(&mut self) -> Result<(), Refusal> {
+        self.report.problems =
+            self.users.problems.lock().iter().take(PROBLEMS_MAX).cloned().collect();
+        if self.report == self.standing.stored.round {
+            return Ok(());
+        }
+        let (access, key) =
+            (&self.mirror.access, keys::mirror_part(&self.mirror.name, MIRROR_ROUND));
+        let part = Some(Part::Round(self.report.clone()));
+        let txn = Txn {
+            compares: self.fence().round,
+            changes: vec![store::change(key.clone(), part.clone())],
+        };
+        if !access.commit(&txn).await? {
+            return Err(store::conflict());
+        }
+        let (_, found) = access.store().get(&key).await?;
+        let own = found.filter(|item| store::decode(item) == part).ok_or_else(store::conflict)?;
+        self.standing.stored.round.clone_from(&self.report);
+        self.standing.stored.round_revision = Some(own.mod_revision);
+        Ok(())
+    }
+
+    /// Takes a round's number, which fences all earlier rounds. It also rises when the mirror is created anew.
+    #[boxed]
+    pub(crate) async fn begin(&mut self) -> Result<(), Refusal> {
+        let history = self.standing.history();
+        if (self.known.number, self.known.history) != (self.report.number, history) {
+            self.known = Known { history, ..Known::default() };
+        }
+        self.report.number = (self.report.number + 1).max(self.mirror.now_ms());
+        self.publish().await?;
+        (self.known.number, self.waited) = (self.report.number, Duration::ZERO);
+        Ok(())
+    }
+
+    /// It holds until the next [`Self::publish`].
+    pub(crate) fn fence(&self) -> CopyFence {
+        let stored = &self.standing.stored;
+        CopyFence {
+            namespaces: self.mirror.namespaces.clone(),
+            phases: self.standing.phases.clone(),
+            round: self.mirror.unchanged(stored, MIRROR_ROUND, stored.round_revision),
+        }
+    }
+
+    /// Checks that the other cluster is the source, and records it for the followers. None: it is not, or was only just recorded.
+    #[boxed]
+    pub(crate) async fn find_source(&mut self) -> Result<Option<History>, Refusal> {
+        let (mirror, standing) = (&self.mirror, &self.standing);
+        let theirs = mirror.theirs().await?;
+        if !theirs.is_paired {
+            return Err(diverged(
+                "the source has deleted a namespace, or has given this standby up".to_owned(),
+            ));
+        }
+        if theirs.pairing.terms != standing.pairing.terms {
+            return Err(not_ready(
+                "only one of the clusters knows the last forced promotion: fail back at the other",
+            ));
+        }
+        if !mirror.side().may_copy(&theirs.pairing) {
+            self.report.waiting_for = "the other cluster to commit or cancel its switch".to_owned();
+            return Ok(None);
+        }
+        if !theirs.pairing.is_standby && theirs.pairing.hold_ms != mirror.hold_ms() {
+            mirror.tell(Verb::Pair(Pair { hold_ms: mirror.hold_ms(), ends: false })).await?;
+        }
+        if standing.history().is_none() {
+            let course = MirrorCourse {
+                follows_in: standing.phase_sum(),
+                follows_since_ms: mirror.now_ms(),
+                source_generation: standing
+                    .stored
+                    .course
+                    .source_generation
+                    .or(Some(theirs.generation)),
+                missed: Vec::new(),
+                ..standing.stored.course.clone()
+            };
+            mirror.steer(standing, course, None).await?;
+        }
+        Ok(standing.history())
+    }
+
+    /// After it this cluster has all that the source had before it.
+    #[boxed]
+    pub(crate) async fn round(&mut self, history: History) -> Result<(), Refusal> {
+        let began_at_ms = self.mirror.now_ms();
+        self.begin().await?;
+        self.copy_catalog(history).await?;
+        let ids = Vec::from_iter(self.known.segments.keys().copied());
+        let mut done = 0;
+        while done < ids.len() {
+            let (states, bytes) = self.fetch_states(&ids[done..], history).await?;
+            done += states.len();
+            if bytes == 0 {
+                self.reach(ends_of(&states), history).await?;
+                self.store_states(states).await?;
+                continue;
+            }
+            let _memory = self
+                .mirror
+                .access
+                .reserve_copy_bytes(bytes.min(self.mirror.held_bytes_max()))
+                .await;
+            // An ack may stand for a message in any topic, also in one that is newer than the catalog here.
+            self.copy_catalog(history).await?;
+            let all = Vec::from_iter(self.known.segments.keys().copied());
+            let ends = ends_of(&self.mirror.their_ends(&all, Some(history)).await?);
+            self.reach(ends, history).await?;
+            self.store_states(states).await?;
+        }
+        self.report.complete_at_ms = began_at_ms;
+        self.report.waiting_for.clear();
+        self.note_behind(&Ends::new());
+        Ok(())
+    }
+
+    /// The states of as many of the first segments as fit in memory, and their size.
+    #[boxed]
+    async fn fetch_states(
+        &self,
+        ids: &[SegmentId],
+        history: History,
+    ) -> Result<(Vec<SegmentState>, u64), Refusal> {
+        let (mut states, mut bytes, most) = (Vec::new(), 0, self.mirror.held_bytes_max());
+        while states.len() < ids.len() && bytes < most {
+            let mut segments = Vec::new();
+            for id in ids[states.len()..].iter().take(STATES_AT_ONCE) {
+                let version = self.known.versions.get(id).cloned().unwrap_or_default();
+                segments.push(Wanted { version, ..wanted(*id) });
+            }
+            let request =
+                StatesRequest { segments, with_cursors: true, bytes_max: (most - bytes) as u32 };
+            let some = self.mirror.states(request, Some(history)).await?;
+            bytes += some.iter().map(|state| state.cursors.len() as u64).sum::<u64>();
+            states.extend(some);
+        }
+        Ok((states, bytes))
+    }
+
+    #[boxed]
+    async fn store_states(&mut self, states: Vec<SegmentState>) -> Result<(), Refusal> {
+        let (mut by_phase, mut versions) = (BTreeMap::<u64, Vec<SegmentState>>::new(), Vec::new());
+        for state in states {
+            let id = segment_id(state.topic, state.segment);
+            let Some(phase) = self.known.segments.get(&id) else { continue };
+            // A slice would keep the whole answer in memory.
+            versions.push((id, Bytes::copy_from_slice(&state.version)));
+            if !state.cursors.is_empty() {
+                self.known.versions.remove(&id);
+                by_phase.entry(*phase).or_default().push(state);
+            }
+        }
+        for (phase, states) in by_phase {
+            self.mirror.access.store_states(phase, self.report.number, states).await?;
+        }
+        self.known.versions.extend(versions);
+        Ok(())
+    }
+
+    #[boxed]
+    async fn copy_catalog(&mut self, history: History) -> Result<(), Refusal> {
+        loop {
+            let parents = self.import(history).await?;
+            if parents.is_empty() {
+                return Ok(());
+            }
+            self.await_copies(parents, history).await?;
+        }
+    }
+
+    /// Applies the source's catalog, except for children. Returns the ends that their parents must reach first (SB4).
+    #[boxed]
+    async fn import(&mut self, history: History) -> Result<Ends, Refusal> {
+        let (fence, mirror) = (self.fence(), &self.mirror);
+        let known = &mut self.known;
+        let Some((version, items)) =
+            mirror.catalog(false, known.catalog.clone(), Some(history)).await?
+        else {
+            return Ok(Ends::new());
+        };
+        known.catalog = Bytes::new();
+        let imported = mirror.access.import_catalog(&fence, &items, &known.ends).await?;
+        let mut segments = BTreeMap::new();
+        for (namespace, phase) in fence.namespaces.iter().zip(&fence.phases) {
+            for topic in imported.topics.iter().filter(|topic| topic.name.namespace() == namespace)
+            {
+                segments.extend(topic.segment_ids().map(|id| (id, *phase)));
+            }
+        }
+        known.versions.retain(|id, _| segments.contains_key(id));
+        known.ends.retain(|id, _| segments.contains_key(id));
+        known.segments = segments;
+        self.report.topics =
+            imported.topics.iter().filter(|topic| is_visible(topic)).count() as u32;
+        if imported.awaits.is_empty() {
+            known.catalog = Bytes::copy_from_slice(&version);
+        }
+        Ok(imported.awaits.into_iter().collect())
+    }
+
+    /// Waits for the source's ends, which were read after the known ones.
+    #[boxed]
+    async fn reach(&mut self, ends: Ends, history: History) -> Result<(), Refusal> {
+        for (id, end) in &ends {
+            if self.end_of(*id) > *end {
+                let segment = self.mirror.in_words(*id);
+                return Err(not_ready(format!("{segment} ends earlier at the source than here")));
+            }
+        }
+        self.await_copies(ends, history).await
+    }
+
+    fn end_of(&self, id: SegmentId) -> u64 {
+        self.known.ends.get(&id).copied().unwrap_or(0)
+    }
+
+    fn note_behind(&mut self, behind: &Ends) {
+        self.report.lag_offsets = behind.iter().map(|(id, end)| end - self.end_of(*id)).sum();
+        let listed = behind.iter().map(|(id, end)| End {
+            topic: id.topic.0,
+            segment: id.segment,
+            end: *end,
+        });
+        self.report.behind = listed.take(BEHIND_MAX).collect();
+    }
+
+    #[boxed]
+    async fn await_copies(&mut self, ends: Ends, history: History) -> Result<(), Refusal> {
+        let (mut behind, mut pauses) = (ends, Backoff::from_millis(2, 100));
+        let (mut moved_at, mut review_at) = (Instant::now(), Instant::now() + REVIEW_AFTER);
+        behind.retain(|id, end| self.known.ends.get(id).is_none_or(|known| *known < *end));
+        loop {
+            behind.retain(|id, _| self.known.segments.contains_key(id));
+            let ids = Vec::from_iter(behind.keys().copied());
+            let found = self.mirror.access.segment_ends(&ids).await?;
+            for (id, end) in ids.into_iter().zip(found) {
+                if self.known.ends.insert(id, end).is_some_and(|before| before < end) {
+                    moved_at = Instant::now();
+                }
+            }
+            behind.retain(|id, end| self.end_of(*id) < *end);
+            self.note_behind(&behind);
+            if behind.is_empty() {
+                return Ok(());
+            }
+            if review_at <= Instant::now() {
+                if self.review(&behind, moved_at, history).await? {
+                    moved_at = Instant::now();
+                }
+                review_at = Instant::now() + self.mirror.round_pause().max(REVIEW_AFTER);
+            }
+            let pause = pauses.next_pause();
+            self.waited += pause;
+            sleep(pause).await;
+        }
+    }
+
+    /// Reports on a long wait, and returns whether it is only for open transactions. It also copies the catalog: an awaited topic may be
+    /// deleted, and the entries may wait for a new registry.
+    #[boxed]
+    async fn review(
+        &mut self,
+        behind: &Ends,
+        moved_at: Instant,
+        history: History,
+    ) -> Result<bool, Refusal> {
+        let positions: Vec<_> =
+            behind.keys().take(BEHIND_MAX).map(|id| position(*id, self.end_of(*id))).collect();
+        let first = segment_id(positions[0].topic, positions[0].segment);
+        let request = FollowRequest { positions, wait_ms: 0, bytes_max: 1 };
+        let offered = self.mirror.follow(request, history).await?.segments.pop();
+        let id = offered.as_ref().map_or(first, |part| segment_id(part.topic, part.segment));
+        let segment = self.mirror.in_words(id);
+        let is_catching_up =
+            self.standing.wish() == Wish::Switch && self.standing.stored.course.turned_at_ms == 0;
+        self.report.waiting_for = match &offered {
+            None if is_catching_up => {
+                return Err(not_ready("transactions are open").with(ONLY_TRANSACTIONS, true));
+            }
+            None => format!("an open transaction in {segment}"),
+            Some(part) if moved_at.elapsed() > STUCK_AFTER => {
+                let why = if part.error.is_empty() {
+                    "see the log of its owner here"
+                } else {
+                    part.error.as_str()
+                };
+                return Err(not_ready(format!("the copy of {segment} stands still: {why}")));
+            }
+            Some(_) => format!("the copy of {segment}"),
+        };
+        if offered.is_none() || moved_at.elapsed() < REVIEW_AFTER {
+            self.report.error.clear();
+        }
+        self.publish().await?;
+        self.import(history).await?;
+        Ok(offered.is_none())
+    }
+}

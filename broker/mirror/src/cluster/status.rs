@@ -1,0 +1,204 @@
+//! Shows a mirror, without its credentials.
+
+use std::time::Duration;
+
+use futures::future::join;
+use geminga_core::{Refusal, Topic, extension::CoreAccess};
+use geminga_proto::{
+    admin::v1::{self as pb, MirrorPartition, MirrorProblem, MirrorState, MirrorTopic},
+    internal::v1::SegmentState,
+    storage::v1::mirror_course::Wish,
+};
+use geminga_runtime::boxed;
+use tokio::time::timeout;
+
+use super::{
+    ballots::Side,
+    mirror::{Mirror, Standing, UNPAIRED},
+};
+use crate::{in_words, metrics::Gauges, store::StoredMirror, warning};
+
+/// The time for each side to give its ends.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
+
+pub(crate) fn is_visible(topic: &Topic) -> bool {
+    !topic.name.is_of_schemas() && topic.name.owner_of_half_log().is_none()
+}
+
+/// Whether this cluster stands by at the other's request, and has not seen that one writable since.
+pub(crate) fn has_yielded(side: Side, standing: &Standing) -> bool {
+    let pairing = &standing.pairing;
+    pairing.is_standby
+        && pairing.ballot != 0
+        && !side.owns(pairing.ballot)
+        && !standing.has_source()
+}
+
+pub(crate) fn lag_ms(stored: &StoredMirror, at_ms: u64) -> u64 {
+    let began_ms = stored.course.follows_since_ms.max(stored.definition.created_at_ms);
+    at_ms.saturating_sub(stored.round.complete_at_ms.max(began_ms))
+}
+
+pub(crate) fn problems(stored: &StoredMirror) -> Vec<MirrorProblem> {
+    let missed = stored.course.missed.iter().map(|one| {
+        let message =
+            format!("the source deleted at least {} offsets before they were copied", one.offsets);
+        warning("topic", &one.name, &message)
+    });
+    stored.round.problems.iter().cloned().chain(missed).collect()
+}
+
+pub(crate) fn waiting_for(standing: &Standing) -> String {
+    let (round, course) = (&standing.stored.round, &standing.stored.course);
+    let step = match standing.wish() {
+        Wish::Unspecified => return round.waiting_for.clone(),
+        Wish::Switch if course.turned_at_ms == 0 => "the copy to catch up",
+        Wish::Switch => "the source to stand by, and the last round",
+        Wish::Cancel => "the source to be writable again",
+        Wish::Align => "the segments here to be writable",
+        Wish::Depose => "the old source to stand by",
+        Wish::FailBack => "the fail-back",
+    };
+    match (round.ballot == course.ballot, round.error.as_str(), round.waiting_for.as_str()) {
+        (false, ..) | (true, "", "") => step.to_owned(),
+        (true, "", reported) => reported.to_owned(),
+        (true, error, _) => format!("{step}: {error}"),
+    }
+}
+
+fn shown(
+    access: &CoreAccess,
+    name: &str,
+    stored: &StoredMirror,
+    standing: Option<&Standing>,
+) -> pb::Mirror {
+    let (definition, round) = (&stored.definition, &stored.round);
+    let mut shown = pb::Mirror {
+        name: name.to_owned(),
+        spec: definition.spec.clone(),
+        state: MirrorState::Failing.into(),
+        created_at_ms: definition.created_at_ms,
+        source_cluster_id: definition.source_cluster_id.clone(),
+        ..Default::default()
+    };
+    let Some(standing) = standing.filter(|_| !definition.deleting) else {
+        let error =
+            if definition.deleting { "its deletion was cut off: repeat it" } else { UNPAIRED };
+        return pb::Mirror { error: error.to_owned(), ..shown };
+    };
+    let side = Side::of(access.handle().cluster_id(), &definition.source_cluster_id);
+    let (pairing, has_yielded) = (&standing.pairing, has_yielded(side, standing));
+    let blocking = round.problems.iter().find(|one| one.blocking && round.error.is_empty());
+    shown.error = blocking.map_or_else(|| round.error.clone(), in_words);
+    let state = match standing.wish() {
+        Wish::FailBack => MirrorState::FailingBack,
+        Wish::Depose => MirrorState::Forced,
+        _ if pairing.needs_fail_back => MirrorState::NeedsFailBack,
+        _ if pairing.is_standby && !stored.course.diverged.is_empty() => {
+            shown.error.clone_from(&stored.course.diverged);
+            MirrorState::Diverged
+        }
+        Wish::Switch | Wish::Cancel | Wish::Align => MirrorState::Switching,
+        _ if pairing.is_draining || has_yielded => MirrorState::Switching,
+        _ if !pairing.is_standby => MirrorState::Writable,
+        _ if shown.error.is_empty() => MirrorState::Copying,
+        _ => MirrorState::Failing,
+    };
+    if pairing.is_standby {
+        (shown.standby_topics, shown.problems) = (round.topics, problems(stored));
+        if !has_yielded && !pairing.needs_fail_back {
+            shown.lag_ms = lag_ms(stored, access.handle().now_ms());
+            shown.lag_offsets = round.lag_offsets;
+        }
+    }
+    pb::Mirror { state: state.into(), waiting_for: waiting_for(standing), ..shown }
+}
+
+/// It asks nobody.
+pub(crate) fn summary(access: &CoreAccess, name: &str, stored: &StoredMirror) -> pb::Mirror {
+    shown(access, name, stored, Standing::cached(access, stored).as_ref())
+}
+
+pub(crate) fn gauges(access: &CoreAccess, stored: &StoredMirror) -> Gauges {
+    let shown = summary(access, "", stored);
+    let state = shown.state();
+    Gauges {
+        lag_ms: shown.lag_ms,
+        lag_offsets: shown.lag_offsets,
+        standby: shown.standby_topics,
+        is_failing: !shown.error.is_empty() && state != MirrorState::Diverged,
+        diverged: if state == MirrorState::Diverged { shown.standby_topics.max(1) } else { 0 },
+        missed: shown.standby_topics.min(stored.course.missed.len() as u32),
+        written: 0,
+        state,
+    }
+}
+
+/// The ends of all topics at both clusters, as far as they answer. A segment that has the cut of `term` counts as ending there.
+#[boxed]
+pub(crate) async fn ends(
+    mirror: &Mirror,
+    term: Option<u64>,
+) -> Result<Vec<(Topic, Vec<MirrorPartition>)>, Refusal> {
+    let mut topics = mirror.access.topics_in(&mirror.namespaces).await?;
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    let ids: Vec<_> = topics.iter().flat_map(Topic::segment_ids).collect();
+    let (own, theirs) = join(
+        timeout(ANSWER_TIME, mirror.own_ends(&ids)),
+        timeout(ANSWER_TIME, mirror.their_ends(&ids, None)),
+    )
+    .await;
+    let [mut own, mut theirs] =
+        [own, theirs].map(|found| found.ok().and_then(Result::ok).unwrap_or_default().into_iter());
+    let end_of = |state: SegmentState| {
+        let cut = state.role.iter().flat_map(|role| &role.cuts).find(|cut| Some(cut.term) == term);
+        (!state.is_deleted).then_some(cut.map_or(state.end, |cut| cut.offset))
+    };
+    let mut all = Vec::new();
+    for topic in topics {
+        let mut partitions = Vec::new();
+        for id in topic.segment_ids() {
+            let (end, source_end) = (own.next().and_then(end_of), theirs.next().and_then(end_of));
+            partitions.push(MirrorPartition { partition: id.segment, end, source_end });
+        }
+        partitions.sort_by_key(|one| one.partition);
+        all.push((topic, partitions));
+    }
+    Ok(all)
+}
+
+#[boxed]
+pub(crate) async fn describe(
+    mirror: &Mirror,
+    stored: &StoredMirror,
+) -> Result<pb::Mirror, Refusal> {
+    let standing = mirror.find_standing().await?;
+    let stored = standing.as_ref().map_or(stored, |standing| &standing.stored);
+    let mut shown = shown(&mirror.access, &mirror.name, stored, standing.as_ref());
+    if let Err(error) = &mirror.link {
+        shown.error.clone_from(&error.message);
+        if shown.state() == MirrorState::Copying {
+            shown.set_state(MirrorState::Failing);
+        }
+    }
+    if !standing.as_ref().is_some_and(Standing::has_source) {
+        return Ok(shown);
+    }
+    let mut total = Some(0);
+    for (topic, partitions) in ends(mirror, None).await? {
+        let lags = || partitions.iter().map(|one| Some(one.source_end?.saturating_sub(one.end?)));
+        total = lags().chain([total]).sum::<Option<u64>>();
+        let (name, lag_offsets) = (topic.name.to_string(), lags().flatten().sum::<u64>());
+        if is_visible(&topic) || lag_offsets > 0 {
+            shown.topics.push(MirrorTopic {
+                name,
+                state: shown.state,
+                partitions,
+                lag_offsets,
+                ..Default::default()
+            });
+        }
+    }
+    shown.lag_offsets = total.unwrap_or(shown.lag_offsets);
+    Ok(shown)
+}

@@ -1,0 +1,209 @@
+//! The planned switch (SB7). The API records a wish and waits, and the leader takes the steps.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::try_join;
+use geminga_core::Refusal;
+use geminga_proto::{
+    admin::v1::{SwitchMirrorRequest, SwitchMirrorResponse},
+    storage::v1::{MirrorCourse, Pairing, mirror_course::Wish},
+};
+use geminga_runtime::boxed;
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    mirror::{History, Mirror, Standing},
+    not_ready,
+    round::{Leader, ONLY_TRANSACTIONS},
+    serve::align,
+    status,
+};
+use crate::{in_words, store};
+
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// The source is asked to stand by after a round that has waited no longer for entries.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
+
+/// The time until which a call waits for the leader.
+pub(crate) fn deadline(mirror: &Mirror) -> Instant {
+    Instant::now() + WAIT_MAX.min(mirror.access.config().limits.unary_deadline * 2 / 3)
+}
+
+#[boxed]
+pub(crate) async fn request(
+    mirror: &Mirror,
+    request: &SwitchMirrorRequest,
+) -> Result<SwitchMirrorResponse, Refusal> {
+    let (deadline, mut changes, mut has_begun) =
+        (deadline(mirror), mirror.cache.subscribe(), false);
+    loop {
+        let standing = mirror.standing().await?;
+        let (course, mut done) = (&standing.stored.course, false);
+        match (standing.wish(), standing.pairing.is_standby, request.cancel) {
+            (_, false, true) => {
+                return Err(not_ready(
+                    "this cluster is writable: cancel a switch at the standby, or switch back there",
+                ));
+            }
+            (wish, false, false) => done = wish != Wish::Align,
+            (Wish::Switch, true, true) => cancel(mirror, &standing).await?,
+            (Wish::Cancel, true, true) => {}
+            (_, true, true) if status::has_yielded(mirror.side(), &standing) => {
+                return Err(not_ready(
+                    "the other cluster has asked for this switch: cancel it there, or promote this one by force",
+                ));
+            }
+            (_, true, true) => done = true,
+            (Wish::Switch, true, false) => {
+                has_begun = true;
+                if request.abort_transactions && !course.aborts_transactions {
+                    let course = MirrorCourse { aborts_transactions: true, ..course.clone() };
+                    mirror.steer(&standing, course, None).await?;
+                }
+            }
+            _ if !course.diverged.is_empty() => return Err(not_ready(course.diverged.clone())),
+            (wish, ..) if has_begun || wish == Wish::Cancel => {
+                return Err(not_ready(
+                    "the switch was cancelled: repeat it once the source is writable again",
+                ));
+            }
+            _ => has_begun = begin(mirror, &standing, request.abort_transactions).await?,
+        }
+        if done
+            || Instant::now() >= deadline
+            || timeout_at(deadline, changes.changed()).await.is_err()
+        {
+            return Ok(SwitchMirrorResponse {
+                done,
+                waiting_for: if done { String::new() } else { status::waiting_for(&standing) },
+                pause_ms: if done && !request.cancel { course.pause_ms } else { 0 },
+                warnings: status::problems(&standing.stored).iter().map(in_words).collect(),
+            });
+        }
+    }
+}
+
+/// Stores a course with its ballot, if this cluster has obeyed no request since it was read.
+#[boxed]
+async fn decide(
+    mirror: &Mirror,
+    standing: &Standing,
+    course: MirrorCourse,
+) -> Result<bool, Refusal> {
+    let (ballot, commits) = (course.ballot, course.wish() == Wish::Align);
+    let edit = |pairing: &mut Pairing| {
+        if pairing.needs_fail_back || ![standing.pairing.ballot, ballot].contains(&pairing.ballot) {
+            return Err(store::conflict());
+        }
+        pairing.ballot = ballot;
+        pairing.is_standby &= !commits;
+        Ok(())
+    };
+    mirror.steer(standing, course, Some(&edit)).await
+}
+
+/// Only the standby of a writable cluster begins a switch, so there are never two.
+#[boxed]
+async fn begin(
+    mirror: &Mirror,
+    standing: &Standing,
+    aborts_transactions: bool,
+) -> Result<bool, Refusal> {
+    let (theirs, own) = (mirror.theirs().await?, &standing.pairing);
+    if !theirs.is_paired || theirs.pairing.is_standby {
+        return Err(not_ready(
+            "the other cluster is not the writable source: finish or cancel its switch, or promote this one by force",
+        ));
+    }
+    if own.needs_fail_back || standing.wish() == Wish::FailBack || theirs.pairing.terms != own.terms
+    {
+        return Err(not_ready("the other cluster was promoted by force: fail back here first"));
+    }
+    mirror.check_level(theirs.feature_level)?;
+    let ballot = mirror.side().ballot_above(own.ballot.max(theirs.pairing.ballot));
+    let course = MirrorCourse {
+        aborts_transactions,
+        turned_at_ms: 0,
+        ..standing.wishing(Wish::Switch, ballot)
+    };
+    tracing::info!(mirror = mirror.name, ballot, "a switch begins");
+    decide(mirror, standing, course).await
+}
+
+/// With the higher ballot the switch can no longer commit. A source that was never asked need not be told.
+#[boxed]
+async fn cancel(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
+    let ballot = mirror.side().ballot_above(standing.pairing.ballot);
+    let wish =
+        if standing.stored.course.turned_at_ms == 0 { Wish::Unspecified } else { Wish::Cancel };
+    tracing::info!(mirror = mirror.name, ballot, "cancelling the switch");
+    decide(mirror, standing, standing.wishing(wish, ballot)).await.map(drop)
+}
+
+#[boxed]
+async fn copy_all(leader: &mut Leader, history: History) -> Result<(), Refusal> {
+    let (mirror, users) = (Arc::clone(&leader.mirror), Arc::clone(&leader.users));
+    try_join(leader.round(history), users.copy(&mirror, history)).await.map(drop)
+}
+
+#[boxed]
+pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
+    let (mirror, mut course) = (Arc::clone(&leader.mirror), leader.standing.stored.course.clone());
+    if !course.diverged.is_empty() {
+        return cancel(&mirror, &leader.standing).await;
+    }
+    let Some(history) = leader.find_source().await? else { return Ok(()) };
+    if course.turned_at_ms == 0 {
+        match copy_all(leader, history).await {
+            Err(error) if error.fact(ONLY_TRANSACTIONS).is_none() => return Err(error),
+            Ok(()) if leader.waited > CAUGHT_UP_WITHIN => return Ok(()),
+            _ => course.turned_at_ms = mirror.now_ms(),
+        }
+        return mirror.steer(&leader.standing, course, None).await.map(drop);
+    }
+    let theirs = mirror.turn(&leader.standing).await?;
+    let stands_by = theirs.pairing.is_standby && theirs.pairing.ballot == course.ballot;
+    if !stands_by || !theirs.waiting_for.is_empty() {
+        leader.report.waiting_for = theirs.waiting_for;
+        if theirs.pairing.is_draining {
+            // The pause has not begun yet.
+            leader.report.error.clear();
+            leader.publish().await?;
+            course.turned_at_ms = mirror.now_ms();
+            mirror.steer(&leader.standing, course, None).await?;
+        }
+        return Ok(());
+    }
+    copy_all(leader, history).await?;
+    leader.report.error.clear();
+    leader.publish().await?;
+    course.set_wish(Wish::Align);
+    decide(&mirror, &leader.standing, course).await.map(drop)
+}
+
+/// After the commit.
+#[boxed]
+pub(crate) async fn finish(leader: &Leader) -> Result<(), Refusal> {
+    let (mirror, standing) = (&leader.mirror, &leader.standing);
+    align(&mirror.access, &mirror.namespaces).await?;
+    let pause_ms = mirror.now_ms().saturating_sub(standing.stored.course.turned_at_ms).max(1);
+    tracing::info!(
+        mirror = mirror.name,
+        pause_ms,
+        "the switch is complete, and this cluster is writable"
+    );
+    let course =
+        MirrorCourse { pause_ms, ..standing.wishing(Wish::Unspecified, standing.pairing.ballot) };
+    mirror.steer(standing, course, None).await.map(drop)
+}
+
+/// After a cancel.
+#[boxed]
+pub(crate) async fn resume_source(leader: &mut Leader) -> Result<(), Refusal> {
+    let theirs = leader.mirror.turn(&leader.standing).await?;
+    if theirs.waiting_for.is_empty() || !theirs.is_paired {
+        leader.mirror.fulfil(&leader.standing).await?;
+    }
+    leader.report.waiting_for = theirs.waiting_for;
+    Ok(())
+}
