@@ -11,14 +11,14 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::Pairing,
     v1::{
-        Accept, BeginTransactionRequest, OffsetRange, OpenPublish, Settle, consume_frame::Frame,
-        consume_reply::Reply, settle,
+        Accept, Batch, BeginTransactionRequest, OffsetRange, OpenPublish, RecordIndex, Settle,
+        consume_frame::Frame, consume_reply::Reply, publish_frame, settle,
     },
 };
 use tonic::Status;
 
 use super::*;
-use crate::{access::on, harness::refused};
+use crate::{access::on, harness::refused, schemas::avro};
 
 const OUTPUT: &str = "public/dr/output";
 
@@ -110,6 +110,43 @@ async fn a_switch_and_the_switch_back_keep_every_offset_and_every_ack() {
     let mut consumer = east.client().await.consumer(TOPIC, "s").await;
     assert_eq!(consumer.deliveries(4).await, [0, 2, 3, 4]);
     reaches(&west, MirrorState::Copying).await;
+}
+
+#[tokio::test]
+async fn two_brokers_follow_a_new_registry_a_split_a_new_topic_and_a_deletion() {
+    const WIDE: &str = "public/dr/wide";
+    let Regions { east, west } = paired().await;
+    let _second = west.another_broker("broker-1", |_| {}).await;
+    let client = east.client().await;
+    client.register(NAMESPACE, "a", avro(r#""int""#)).await.expect("registered");
+    let registered = client.register(NAMESPACE, "b", avro(r#""long""#)).await.expect("registered");
+    publish(&east, 1).await;
+    let split =
+        pb::SplitSegmentRequest { name: TOPIC.into(), unordered: true, ..Default::default() };
+    client.admin().split_segment(split).await.expect("split");
+    client
+        .admin()
+        .delete_topic(pb::DeleteTopicRequest { name: OUTPUT.into() })
+        .await
+        .expect("deleted");
+    client.topic(WIDE, 16).await;
+    for segment in 0..16 {
+        let open =
+            OpenPublish { topic: WIDE.into(), segment, stream_number: 1, ..Default::default() };
+        let mut producer = client.open_producer(open).await.expect("opened");
+        let index = RecordIndex { key_hash: vec![segment << 28], ..Default::default() };
+        let batch = Batch { index: Some(index), ..producer.next_batch(1, "v") };
+        producer.raw.send(publish_frame::Frame::Batch(batch)).await;
+        producer.receipt().await;
+    }
+    caught_up(&west).await;
+
+    let ends = |topic: &pb::MirrorTopic| Vec::from_iter(topic.partitions.iter().map(|one| one.end));
+    let copied: Vec<_> = describe(&west).await.topics.iter().map(ends).collect();
+    assert_eq!(copied, [vec![Some(4), Some(0)], vec![Some(1); 16]]);
+    switch(&west).await;
+    let again = west.client().await.register(NAMESPACE, "b", avro(r#""long""#)).await;
+    assert_eq!(again.expect("known"), registered);
 }
 
 #[tokio::test]
