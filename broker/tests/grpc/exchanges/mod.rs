@@ -79,7 +79,7 @@ fn message(exchange: &str, routing_key: &str, body: &str) -> Message {
     Message { exchange, routing_key, body: body.to_owned().into(), ..Message::default() }
 }
 
-async fn publish(host: &VirtualHost, exchange: &str, routing_key: &str) -> Outcome {
+pub(crate) async fn publish(host: &VirtualHost, exchange: &str, routing_key: &str) -> Outcome {
     host.publish(&message(exchange, routing_key, "body"), true).await.expect("accepted").await
 }
 

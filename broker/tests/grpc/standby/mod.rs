@@ -1,5 +1,6 @@
 //! Mirrors between two clusters (SB1 to SB10).
 
+mod catalog;
 mod mirrors;
 mod owners;
 
