@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::printed::{Next, Printed, Source, print_all};
 pub(crate) use self::printer::Printer;
 use super::{
-    Code, Failure, Global, args, output,
+    Code, Failure, Format, Global, args, output,
     sub::{self, Kind},
 };
 
@@ -37,7 +37,7 @@ const DEAD_LETTERS_WAIT: Duration = Duration::from_secs(5);
 /// The idle time after which `--exit-when-empty` reports what it is still waiting for.
 const TELL_AFTER: Duration = Duration::from_secs(1);
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct ConsumeArgs {
     /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
     #[arg(required_unless_present = "pattern")]
@@ -107,11 +107,15 @@ pub struct ConsumeArgs {
     /// read only one segment each.
     #[arg(long, conflicts_with_all = ["reader", "pattern", "segments"])]
     crowd: bool,
+    /// A reader prints its topic with each message.
+    #[arg(skip)]
+    names_topic: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Then {
     /// Acknowledge the message.
+    #[default]
     Accept,
     /// Leave the message in the backlog, without counting a delivery attempt.
     Leave,
@@ -210,6 +214,17 @@ pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failur
     let printed = Printed::new(&args, out, Some(consumer.settings().r#type()));
     let source = Subscribed { args: &args, subscription, client: &client, consumer };
     Box::pin(print_all(source, printed)).await
+}
+
+/// Prints all that a topic has now, as one of several topics.
+pub(crate) async fn print_topic(
+    client: &Client,
+    topic: &str,
+    format: Format,
+) -> Result<(), Failure> {
+    let from = Some(Position::Earliest);
+    let args = ConsumeArgs { from, exit_when_empty: true, names_topic: true, ..Default::default() };
+    reading::run(&args, topic, client, format).await
 }
 
 /// Opens the consumer. If it `creates` a missing topic, it says so, since the name may be mistyped.

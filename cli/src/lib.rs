@@ -118,7 +118,7 @@ pub enum Command {
     /// List AMQP exchanges, queues and bindings, and import RabbitMQ's definitions.
     #[command(subcommand)]
     Amqp(amqp::AmqpCommand),
-    /// Copy topics from Kafka at the same offsets, and move its consumers and producers over.
+    /// Keep a standby of another Geminga cluster, or move in from Kafka, at the same offsets.
     #[command(subcommand)]
     Mirror(mirror::MirrorCommand),
     /// Show your identity, and check permissions.

@@ -1,11 +1,11 @@
-//! `geminga mirror`, with the Kafka listener of another standalone as the source. tests/kafka has Apache Kafka.
+//! `geminga mirror`, with another standalone or its Kafka listener as the source. tests/kafka has Apache Kafka.
 
 use std::{thread, time::Duration};
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::harness::{Standalone, TIMEOUT, text};
+use crate::harness::{Standalone, TIMEOUT, json_lines, text};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -66,7 +66,19 @@ fn a_wrong_mirror_command_names_its_cause_and_repeats_no_secret() {
     let create = format!("create old --bootstrap-server {}", server.health);
     let with_password = format!("{create} --username copier --password-file hunter2");
     let with_store = format!("{create} --source-tls --source-ca-file -");
+    let pair = format!("create dr --source http://{}", server.health);
+    let with_topics = format!("{pair} --namespace default --topics orders");
+    let with_token = format!("{pair} --namespace default --source-token-file hunter2");
+    let with_hold = format!("{create} --hold 1h");
     for (line, code, says) in [
+        (pair.as_str(), 2, "--namespace"),
+        (with_topics.as_str(), 2, "only for a Kafka source"),
+        (with_token.as_str(), 2, "--source-token-file"),
+        (with_hold.as_str(), 2, "--hold"),
+        ("switch dr --cancel --abort-transactions", 2, "--cancel"),
+        ("switch dr", 3, "geminga mirror ls"),
+        ("failback dr", 3, "geminga mirror ls"),
+        ("tail dr", 3, "geminga mirror ls"),
         ("create old", 2, "--bootstrap-server"),
         ("check old --topics orders", 2, "--bootstrap-server"),
         (with_password.as_str(), 2, "--password-file"),
@@ -81,4 +93,69 @@ fn a_wrong_mirror_command_names_its_cause_and_repeats_no_secret() {
         assert_eq!(output.status.code(), Some(code), "{line}: {said}");
         assert!(said.contains(says) && !said.contains("hunter2"), "{line}: {said}");
     }
+}
+
+fn answer(server: &Standalone, line: &str) -> Value {
+    let output = server.run(&words(&format!("{line} -o json")));
+    serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|_| panic!("{line}: {}", text(&output.stderr)))
+}
+
+fn reaches(server: &Standalone, state: &str) {
+    let deadline = Instant::now() + TIMEOUT;
+    while answer(server, "mirror ls")[0]["state"] != state {
+        assert!(Instant::now() < deadline, "not {state}: {}", answer(server, "mirror status dr"));
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn two_clusters_switch_force_and_fail_back_and_keep_every_message() {
+    let [east_data, west_data] =
+        [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    let [mut east, mut west] =
+        [&east_data, &west_data].map(|data| Standalone::start(data.path(), 1));
+    let [east_at, west_at] = [&east, &west].map(|it| it.server.replace("http://", ""));
+    let ok = |server: &Standalone, line: &str| server.ok(&words(line));
+    let code = |server: &Standalone, line: &str| server.run(&words(line)).status.code();
+    let flags =
+        |other: &str| format!("dr --source http://{other} --namespace default --round-ms 100");
+    ok(&east, "topic create orders --segments 1");
+    east.ok_with(&["produce", "orders"], "one\ntwo\n");
+    assert_eq!(ok(&east, "consume orders -s billing --from earliest -n 1"), "one\n");
+
+    ok(&west, &format!("mirror check {}", flags(&east_at)));
+    ok(&west, &format!("mirror create {}", flags(&east_at)));
+    ok(&east, &format!("mirror create {}", flags(&west_at)));
+    let updated = answer(&west, "mirror update dr --hold 2h");
+    assert_eq!((&updated["hold_ms"], &updated["round_ms"]), (&json!(7_200_000), &json!(100)));
+    assert_eq!(code(&west, "mirror promote dr"), Some(4), "it needs --force");
+    assert_eq!(answer(&west, "mirror switch dr --cancel")["done"], true);
+    reaches(&east, "writable");
+    assert_eq!(answer(&west, "mirror switch dr")["done"], true);
+    reaches(&east, "copying");
+
+    east.kill();
+    west.ok_with(&["produce", "orders"], "uncopied\n");
+    west.kill();
+    let east = Standalone::start_at(east_data.path(), 1, &east_at);
+    assert_eq!(answer(&east, "mirror promote dr --force")["dry_run"], false);
+    assert_eq!(code(&east, "mirror status dr"), Some(7), "both may be writable");
+    east.ok_with(&["produce", "orders"], "three\n");
+
+    let west = Standalone::start_at(west_data.path(), 1, &west_at);
+    reaches(&west, "needs-fail-back");
+    assert_eq!(answer(&west, "mirror failback dr --dry-run")["tails"][0]["messages"], 1);
+    assert_eq!(answer(&west, "mirror tail dr"), json!([]));
+    ok(&west, "mirror failback dr");
+    let saved = json_lines(&ok(&west, "mirror tail dr --topics orders --print -o json"));
+    assert_eq!(saved.len(), 1);
+    assert_eq!(saved[0]["topic"], "public/default-tail/orders");
+    assert_eq!(saved[0]["value"], "uncopied");
+
+    ok(&west, "mirror switch dr");
+    for _ in 0..2 {
+        assert_eq!(answer(&west, "mirror tail dr --republish")[0]["republished"], 1);
+    }
+    assert_eq!(ok(&west, "consume orders -s billing --exit-when-empty"), "two\nthree\nuncopied\n");
 }

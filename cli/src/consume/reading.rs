@@ -36,7 +36,8 @@ pub(super) async fn run(
         true => Some(Ends::of(client, topic, &reader).await?),
         false => None,
     };
-    let mut out = Printer::new(format, args.decode.then_some(client), Some(&topic_name(topic)?));
+    let name = topic_name(topic)?;
+    let mut out = Printer::new(format, args.decode.then_some(client), Some(&name));
     let (pipe, mut count) = (Pipe::of_stdout(None), 0);
     let idle_max = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
     let mut idle = Duration::ZERO;
@@ -68,7 +69,7 @@ pub(super) async fn run(
             out.show().await?;
         }
         let Some(stored) = item.transpose()? else { break };
-        out.print(&Shown::from(&stored))?;
+        out.print(&Shown { topic: args.names_topic.then_some(&name), ..Shown::from(&stored) })?;
         (count, idle) = (count + 1, Duration::ZERO);
         if let Some(ends) = &mut ends {
             ends.saw(stored.id);

@@ -1,6 +1,7 @@
-//! `geminga mirror`: copies topics from Kafka, and moves its clients over.
+//! `geminga mirror`: keeps a standby of another Geminga cluster, or moves in from Kafka.
 
 mod source;
+mod standby;
 mod view;
 
 use clap::Subcommand;
@@ -8,7 +9,10 @@ use geminga_client::Admin;
 use geminga_proto::admin::v1::{self as pb, MirrorCredentials, MirrorSpec, MirrorState};
 use serde_json::json;
 
-use self::source::SourceArgs;
+use self::{
+    source::{SourceArgs, cluster_of},
+    standby::{FailBackArgs, SwitchArgs, TailArgs},
+};
 use super::{Code, Failure, Format, Global, args, confirm::confirm, output};
 
 #[derive(Debug, Subcommand)]
@@ -17,9 +21,10 @@ pub enum MirrorCommand {
     ///
     /// It takes the flags of `create`. Without any, it checks the existing mirror of this name.
     Check(Box<MirrorArgs>),
-    /// Start copying topics, with their configuration, group offsets and ACLs. Succeeds if it already exists with the same settings.
+    /// Start copying namespaces from Geminga (--source), or topics from Kafka (--bootstrap-server). Succeeds if it already exists with the same settings.
     ///
-    /// The topics are on standby: they can be read, but take no publishes until `promote`.
+    /// The topics are on standby: they can be read, but take no publishes until `switch` or `promote`. Two Geminga clusters
+    /// each need a mirror that names the other: create the standby's first.
     Create(Box<MirrorArgs>),
     /// Change a mirror. Settings that you leave out stay as they are.
     ///
@@ -28,16 +33,17 @@ pub enum MirrorCommand {
         #[command(flatten)]
         mirror: Box<MirrorArgs>,
         /// Remove the stored credentials.
-        #[arg(long, conflicts_with_all = ["username", "source_cert_file", "schema_registry_username"])]
+        #[arg(long, conflicts_with_all = ["username", "source_token_file", "source_cert_file", "schema_registry_username"])]
         no_credentials: bool,
     },
     /// List mirrors.
     #[command(alias = "list")]
     Ls,
-    /// Show a mirror's lag, topics, groups and problems. It exits with 7 if the mirror is failing or has diverged.
+    /// Show a mirror's lag, topics, groups and problems. It exits with 7 if the mirror is failing or has diverged, or
+    /// awaits the other steps of a forced promotion.
     #[command(alias = "describe")]
     Status { name: String },
-    /// Copy a group's offsets for the last time, so that it can consume here. Stop it at the source first.
+    /// Copy a Kafka group's offsets for the last time, so that it can consume here. Stop it at the source first.
     ///
     /// It exits with 7 while the group has members at the source, or is ahead of the copy.
     Release { name: String, group: String },
@@ -45,11 +51,25 @@ pub enum MirrorCommand {
     ///
     /// It cannot be undone, and retention begins with it. It exits with 7 while the source is in use or the copy is behind. Asks for
     /// confirmation when typed in a terminal, but not in a script.
+    ///
+    /// With a Geminga source it needs --force, and is for a source that is lost. Otherwise use `switch`.
     Promote(PromoteArgs),
+    /// Make this standby writable, and its Geminga source a standby, without loss.
+    ///
+    /// Asks for confirmation when typed in a terminal, but not in a script.
+    Switch(SwitchArgs),
+    /// Make this cluster the standby of one that was promoted by force. The messages that only this one has are saved first.
+    ///
+    /// Its topics, subscriptions and schemas are replaced. Asks for confirmation when typed in a terminal, but not in a script.
+    #[command(alias = "fail-back")]
+    Failback(FailBackArgs),
+    /// List, print or publish again the messages that `failback` has saved.
+    Tail(TailArgs),
     /// Delete a mirror and its credentials. Promoted topics, grants and schemas stay.
     Delete {
         name: String,
-        /// Also delete the topics that are not promoted. Asks for confirmation when typed in a terminal, but not in a script.
+        /// Also delete the topics that are on standby here. At a writable cluster it gives up a lost standby, and deletes no topic.
+        /// Asks for confirmation when typed in a terminal, but not in a script.
         #[arg(long)]
         delete_standby_topics: bool,
         /// Do not ask for confirmation.
@@ -123,7 +143,13 @@ pub(crate) async fn run(command: MirrorCommand, global: &Global) -> Result<(), F
         MirrorCommand::Status { name } => {
             let found = admin.mirror(&name).await?;
             view::mirror(&found, format)?;
-            ready_unless(matches!(found.state(), MirrorState::Failing | MirrorState::Diverged))
+            ready_unless(matches!(
+                found.state(),
+                MirrorState::Failing
+                    | MirrorState::Diverged
+                    | MirrorState::Forced
+                    | MirrorState::NeedsFailBack
+            ))
         }
         MirrorCommand::Release { name, group } => {
             let request = pb::ReleaseGroupRequest { name, group: group.clone() };
@@ -138,11 +164,14 @@ pub(crate) async fn run(command: MirrorCommand, global: &Global) -> Result<(), F
             Ok(())
         }
         MirrorCommand::Promote(args) => promote(&admin, args, format).await,
+        MirrorCommand::Switch(args) => Box::pin(standby::switch(&admin, args, format)).await,
+        MirrorCommand::Failback(args) => Box::pin(standby::fail_back(&admin, args, format)).await,
+        MirrorCommand::Tail(args) => Box::pin(standby::tail(&admin, args, global)).await,
         MirrorCommand::Delete { name, delete_standby_topics, yes } => {
             if delete_standby_topics {
                 let count = listed(&admin, &name).await?.standby_topics;
                 let question = format!(
-                    "Delete {name} and its {count} standby topics, with the offsets of the groups that have moved?"
+                    "Delete {name} and its {count} standby topics, with their subscriptions and group offsets?"
                 );
                 confirm(yes, &question, "repeat the command with --yes")?;
             }
@@ -171,6 +200,11 @@ async fn listed(admin: &Admin, name: &str) -> Result<pb::Mirror, Failure> {
 
 async fn promote(admin: &Admin, args: PromoteArgs, format: Format) -> Result<(), Failure> {
     let PromoteArgs { name, topics, dry_run, force, quiet_for, yes } = args;
+    let is_pair = cluster_of(&listed(admin, &name).await?).is_some();
+    if is_pair && !force {
+        let why = "promoting a standby cluster may lose messages, so it needs --force. While the source runs, a switch loses none";
+        return Err(Failure::new(Code::Refused, why, format!("geminga mirror switch {name}")));
+    }
     let quiet_ms =
         quiet_for.map(|seconds| u32::try_from(seconds.saturating_mul(1_000)).unwrap_or(u32::MAX));
     let request = pb::PromoteMirrorRequest { name, topics, force, validate_only: true, quiet_ms };
@@ -183,8 +217,14 @@ async fn promote(admin: &Admin, args: PromoteArgs, format: Format) -> Result<(),
         output::note("dry run: nothing was changed");
         return ready_unless(!force && !preview.obstacles.is_empty());
     }
-    let question =
-        format!("Stop copying {} topics for good, and make them writable?", preview.topics.len());
+    let count = preview.topics.len();
+    let question = if is_pair {
+        format!(
+            "Make {count} topics writable without their uncopied messages? The other cluster then needs a fail-back."
+        )
+    } else {
+        format!("Stop copying {count} topics for good, and make them writable?")
+    };
     confirm(yes, &question, "repeat the command with --yes")?;
     if !force {
         output::note("checking that the source gets no more messages");
@@ -192,6 +232,10 @@ async fn promote(admin: &Admin, args: PromoteArgs, format: Format) -> Result<(),
     let promoted =
         admin.promote_mirror(pb::PromoteMirrorRequest { validate_only: false, ..request }).await?;
     view::promoted(&promoted, false, format)?;
-    output::note("promoted: start the producers with Geminga's address");
+    output::note(if is_pair {
+        "promoted: keep clients away from the other cluster. When it is back, run `geminga mirror failback` there"
+    } else {
+        "promoted: start the producers with Geminga's address"
+    });
     Ok(())
 }

@@ -3,21 +3,24 @@
 use geminga_proto::admin::v1::{self as pb, MirrorState};
 use serde_json::{Value, json};
 
-use super::source::kafka_of;
+use super::source::{cluster_of, kafka_of};
 use crate::{Failure, Format, output};
 
 const COLUMNS: [&str; 8] = [
     "name",
     "state",
-    "bootstrap_servers",
+    "source",
     "namespace",
     "standby_topics",
     "promoted_topics",
     "lag_ms",
     "lag_offsets",
 ];
-const DETAILS: [&str; 9] = [
+const DETAILS: [&str; 12] = [
     "error",
+    "waiting_for",
+    "hold_ms",
+    "round_ms",
     "selected_topics",
     "excluded_topics",
     "bytes_per_second",
@@ -105,7 +108,7 @@ pub(super) fn promoted(
     }
     output::document(
         format,
-        &json!({"dry_run": dry_run, "topics": topics, "obstacles": report.obstacles}),
+        &json!({"dry_run": dry_run, "topics": topics, "obstacles": report.obstacles, "lag_ms": report.lag_ms, "warnings": report.warnings}),
     )
 }
 
@@ -122,9 +125,18 @@ pub(super) fn warnings(preview: &pb::PromoteMirrorResponse) -> Vec<String> {
         match uncopied(&topic.partitions) {
             Some(0) => {}
             Some(count) => lines.push(format!("warning: {count} offsets of {name} are not copied")),
+            // The line about the lag covers all topics.
+            None if preview.lag_ms > 0 => {}
             None => lines.push(format!("warning: it is unknown whether all of {name} is copied")),
         }
     }
+    if preview.lag_ms > 0 {
+        let seconds = preview.lag_ms.div_ceil(1_000);
+        lines.push(format!(
+            "warning: messages and acks of the last {seconds} s may be missing here"
+        ));
+    }
+    lines.extend(preview.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines
 }
 
@@ -135,29 +147,46 @@ fn uncopied(partitions: &[pb::MirrorPartition]) -> Option<u64> {
 
 fn mirror_row(mirror: &pb::Mirror) -> Value {
     let spec = mirror.spec.clone().unwrap_or_default();
-    let kafka = kafka_of(&spec);
     let is_known = mirror.topics.iter().all(|topic| uncopied(&topic.partitions).is_some());
-    json!({
+    let mut row = json!({
         "name": mirror.name,
         "state": state(mirror.state()),
         "error": given(&mirror.error),
-        "bootstrap_servers": kafka.bootstrap_servers,
         "source_cluster_id": mirror.source_cluster_id,
-        "namespace": kafka.namespace,
-        "selected_topics": if kafka.topics.is_empty() { json!(["*"]) } else { json!(kafka.topics) },
-        "excluded_topics": kafka.exclude_topics,
         "bytes_per_second": (spec.bytes_per_second > 0).then_some(spec.bytes_per_second),
-        "tls": kafka.tls,
-        "sasl_mechanism": given(&kafka.sasl_mechanism),
-        "schema_registry": given(&kafka.schema_registry_url),
-        "skip_acls": kafka.skip_acls,
         "standby_topics": mirror.standby_topics,
-        "promoted_topics": mirror.promoted_topics,
         "lag_ms": mirror.lag_ms,
         "lag_offsets": is_known.then_some(mirror.lag_offsets),
         "problems": problem_rows(&mirror.problems),
         "created_at": output::time(mirror.created_at_ms),
-    })
+    });
+    let of_source = if let Some(cluster) = cluster_of(mirror) {
+        json!({
+            "source": cluster.urls,
+            "namespace": cluster.namespaces.join(","),
+            "hold_ms": cluster.hold_ms,
+            "round_ms": (cluster.round_ms > 0).then_some(cluster.round_ms),
+            "waiting_for": given(&mirror.waiting_for),
+        })
+    } else {
+        let kafka = kafka_of(&spec);
+        json!({
+            "source": kafka.bootstrap_servers,
+            "bootstrap_servers": kafka.bootstrap_servers,
+            "namespace": kafka.namespace,
+            "selected_topics": if kafka.topics.is_empty() { json!(["*"]) } else { json!(kafka.topics) },
+            "excluded_topics": kafka.exclude_topics,
+            "tls": kafka.tls,
+            "sasl_mechanism": given(&kafka.sasl_mechanism),
+            "schema_registry": given(&kafka.schema_registry_url),
+            "skip_acls": kafka.skip_acls,
+            "promoted_topics": mirror.promoted_topics,
+        })
+    };
+    for (name, value) in of_source.as_object().into_iter().flatten() {
+        row[name] = value.clone();
+    }
+    row
 }
 
 fn topic_row(topic: &pb::MirrorTopic) -> Value {
@@ -190,10 +219,15 @@ fn state(state: MirrorState) -> &'static str {
         MirrorState::Failing => "failing",
         MirrorState::Diverged => "diverged",
         MirrorState::Promoted => "promoted",
+        MirrorState::Writable => "writable",
+        MirrorState::Switching => "switching",
+        MirrorState::Forced => "forced",
+        MirrorState::NeedsFailBack => "needs-fail-back",
+        MirrorState::FailingBack => "failing-back",
     }
 }
 
-fn given(text: &str) -> Option<&str> {
+pub(super) fn given(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 

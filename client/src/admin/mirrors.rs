@@ -74,6 +74,34 @@ impl Admin {
         call!(admin.mirroring, promote_mirror, request)
     }
 
+    /// Makes this standby writable and its source a standby, without loss. Repeat it until the answer is `done`.
+    pub async fn switch_mirror(
+        &self,
+        request: pb::SwitchMirrorRequest,
+    ) -> Result<pb::SwitchMirrorResponse, Error> {
+        let admin = &self.waiting_for_source();
+        call!(admin.mirroring, switch_mirror, request)
+    }
+
+    /// After a forced promotion of the other cluster, saves the messages that only this one has, and follows the other. Repeat it
+    /// until the answer is `done`.
+    pub async fn fail_back_mirror(
+        &self,
+        request: pb::FailBackMirrorRequest,
+    ) -> Result<pb::FailBackMirrorResponse, Error> {
+        let admin = &self.waiting_for_source();
+        call!(admin.mirroring, fail_back_mirror, request)
+    }
+
+    /// Lists the messages that a fail-back has saved. To publish them again, repeat it with `republish` until the answer is `done`.
+    pub async fn mirror_tail(
+        &self,
+        request: pb::MirrorTailRequest,
+    ) -> Result<pb::MirrorTailResponse, Error> {
+        let admin = &self.waiting_for_source();
+        call!(admin.mirroring, mirror_tail, request)
+    }
+
     /// Deletes a mirror. Its promoted topics, grants and schemas stay.
     pub async fn delete_mirror(
         &self,
