@@ -1,7 +1,7 @@
-//! A Mirror on a standalone. Its source is the Kafka listener of another one.
+//! A Mirror on a standalone. Its source is another one, or that one's Kafka listener.
 
 use geminga_client::{Client, topic_name};
-use geminga_proto::admin::v1::PromoteMirrorRequest;
+use geminga_proto::admin::v1::{PromoteMirrorRequest, SwitchMirrorRequest};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::{Api, api::DeleteParams};
 use serde_json::{Value, json};
@@ -86,4 +86,36 @@ async fn an_operator_works_before_the_definition_of_mirrors_is_installed() {
     let kafka = json!({"bootstrapServers": [standalone.address], "credentialsSecret": "login"});
     apply(&kubernetes, "Mirror", "old", json!({"kafka": kafka})).await;
     waits(&kubernetes, "Mirror", "old", "Secret login").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resources_of_a_standby_wait_for_a_switch_which_no_sync_undoes() {
+    let source = Standalone::start(&[]).await;
+    let server = format!("http://{}", source.address);
+    let client = Client::builder().server(&server).build().await.expect("a client");
+    client.admin().create_topic(&topic_name("orders").expect("a name"), 2).await.expect("created");
+
+    let world = World::start().await;
+    let (kubernetes, admin) = (&world.kubernetes, &world.admin);
+    let no_source = json!({"clusterRef": {"kind": "GemingaConnection", "name": "out"}});
+    let refusal = kubernetes.apply("Mirror", "dr", no_source).await.expect_err("it has no source");
+    assert!(format!("{refusal:?}").contains("either spec.kafka or spec.geminga"), "{refusal:?}");
+    let geminga = json!({"urls": [server], "namespaces": ["public/default"], "credentialsSecret": "login", "roundMs": 100});
+    apply(kubernetes, "Mirror", "dr", json!({"geminga": geminga})).await;
+    for topic in ["orders", "offers"] {
+        apply(kubernetes, "Topic", topic, json!({})).await;
+        waits(kubernetes, "Topic", topic, "Mirror dr").await;
+    }
+
+    let metadata = json!({"name": "login", "namespace": NAMESPACE, "annotations": {"geminga.io/mirror": "dr"}});
+    kubernetes.make(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})).await;
+    kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
+    waits(kubernetes, "Topic", "offers", "STANDBY").await;
+
+    let switch = SwitchMirrorRequest { name: "dr".into(), ..Default::default() };
+    assert!(admin.switch_mirror(switch).await.expect("switched").done);
+    kubernetes.settles("Topic", "offers", "True", "AsSpecified").await;
+    apply(kubernetes, "Mirror", "dr", json!({"geminga": geminga, "bytesPerSecond": 4_096})).await;
+    let ready = kubernetes.settles("Mirror", "dr", "True", "AsSpecified").await;
+    assert_eq!(ready["status"]["state"], "writable");
 }

@@ -223,3 +223,16 @@ async fn brokers_and_bookies_with_only_ipv6_store_and_deliver_messages() {
         ran(check).await.exits(0);
     }
 }
+
+#[test]
+fn the_manuals_service_for_the_health_url_reaches_the_brokers() {
+    let page = include_str!("../../docs/operate/kubernetes-mirrors.md");
+    let block = page.split("```yaml").find(|block| block.contains("kind: Service"));
+    let service = documents(block.expect("shown").split_once("```").expect("its end").0).remove(0);
+    let spec = with_ip_versions(&["IPv4"], "http://etcd");
+    let brokers = broker_deployment(&owner("GemingaCluster"), &spec, "geminga:1");
+    let brokers = &brokers.object()["spec"];
+    assert_eq!(service["spec"]["selector"], brokers["selector"]["matchLabels"]);
+    let ports = brokers["template"]["spec"]["containers"][0]["ports"].as_array().expect("ports");
+    assert!(ports.iter().any(|port| port["name"] == service["spec"]["ports"][0]["targetPort"]));
+}

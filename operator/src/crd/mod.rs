@@ -51,7 +51,7 @@ pub use maintenance::{
     DeletedPool, ImageLevel, MaintenanceSpec, REPLACE, RESTART, ReplaceRequest, Replacement,
     ReplacementState, UpgradeStatus,
 };
-pub use mirror::{KafkaSourceSpec, Mirror, MirrorSpec, MirrorStatus};
+pub use mirror::{GemingaSourceSpec, KafkaSourceSpec, Mirror, MirrorSpec, MirrorStatus};
 pub use namespace::{TopicNamespace, TopicNamespaceSpec};
 pub use network::{IpFamily, TrafficPolicy};
 pub use policies::{BacklogActionSpec, PolicySpec, PolicyValues, SchemaValidationSpec};

@@ -1,4 +1,4 @@
-//! The controller of mirrors. It creates and updates them, and never promotes or deletes one, so it needs no finalizer.
+//! The controller of mirrors. It creates and updates them, and never promotes, switches or deletes one, so it needs no finalizer.
 
 mod plan;
 #[cfg(test)]
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     crd::{ClusterRef, Mirror, MirrorStatus, Reason, StatusReport},
     kubernetes::Namespace,
+    server_amqp::AmqpResource,
     server_resource::ServerResource,
 };
 
@@ -66,10 +67,10 @@ async fn observe(object: &Mirror, context: &Context) -> Result<Option<Observed>,
     };
     let found = server.mirrors().await?.into_iter().find(|mirror| mirror.name == name);
     let mut observed = Observed { found, ..Observed::default() };
-    if let Some(map) = &object.spec.kafka.ca_config_map {
+    if let Some(map) = object.spec.ca_config_map() {
         observed.ca_pem = context.ca(&namespace, map).await?;
     }
-    if let Some(secret) = &object.spec.kafka.credentials_secret {
+    if let Some(secret) = object.spec.credentials_secret() {
         observed.secret = context.secret(&namespace, secret).await?;
     }
     Ok(Some(observed))
@@ -84,23 +85,39 @@ pub(super) async fn awaited(
     cluster: &ClusterRef,
     context: &Context,
 ) -> Result<Option<StatusReport>, Error> {
-    let topic = match resource {
+    let full_name = match resource {
         ServerResource::Topic { name: topic, .. } | ServerResource::Subscription { topic, .. } => {
             topic.to_string()
         }
+        ServerResource::Namespace { name, .. } => name.to_string(),
+        ServerResource::Amqp(AmqpResource::Queue(queue)) => queue.namespace.clone(),
         _ => return Ok(None),
     };
+    awaited_name(&full_name, namespace, cluster, context).await
+}
+
+/// The same for the full name of a topic or a namespace.
+#[boxed]
+pub(super) async fn awaited_name(
+    full_name: &str,
+    namespace: &str,
+    cluster: &ClusterRef,
+    context: &Context,
+) -> Result<Option<StatusReport>, Error> {
     let mirrors = match Namespace::new(&context.client, namespace).list::<Mirror>("").await {
         // The definitions or the Role are older than the operator.
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return Ok(None),
         listed => listed?,
     };
-    let found = mirrors.iter().find(|it| it.spec.cluster_ref == *cluster && reserves(it, &topic));
+    let found =
+        mirrors.iter().find(|it| it.spec.cluster_ref == *cluster && reserves(it, full_name));
     Ok(found.map(|mirror| {
-        let why = format!(
-            "waiting until the Mirror {} has copied it or is promoted. If the source does not have it, add the topic to spec.kafka.excludeTopics there",
-            mirror.name_any()
-        );
+        let until = if mirror.spec.geminga.is_some() {
+            "is set up, since a standby must begin empty. If neither cluster has the namespace, create it at the source with the CLI"
+        } else {
+            "has copied it or is promoted. If the source does not have it, add the topic to spec.kafka.excludeTopics there"
+        };
+        let why = format!("waiting until the Mirror {} {until}", mirror.name_any());
         StatusReport::working(false, Reason::Applying, why)
     }))
 }

@@ -42,6 +42,14 @@ pub(super) fn plan(object: &Mirror, Observed { found, ca_pem, secret }: Observed
     let mut status = MirrorStatus {
         // Each change of the status begins another turn, so milliseconds would never come to rest.
         lag_seconds: exists.then_some((found.lag_ms / 1_000).cast_signed()),
+        state: exists.then(|| {
+            found
+                .state()
+                .as_str_name()
+                .replace("MIRROR_STATE_", "")
+                .replace('_', "-")
+                .to_lowercase()
+        }),
         standby_topics: found.standby_topics.into(),
         promoted_topics: found.promoted_topics.into(),
         ..object.status.clone().unwrap_or_default()
@@ -50,7 +58,7 @@ pub(super) fn plan(object: &Mirror, Observed { found, ca_pem, secret }: Observed
     let version = secret.as_ref().and_then(ResourceExt::resource_version);
     let spec = Some(on_the_wire(&object.spec, ca_pem));
     let mut actions = Vec::new();
-    let report = if let (Some(wanted), None) = (&object.spec.kafka.credentials_secret, &secret) {
+    let report = if let (Some(wanted), None) = (object.spec.credentials_secret(), &secret) {
         let why = format!("waiting for a Secret {wanted} with the annotation {READER}={name}");
         StatusReport::working(false, Reason::ParentNotFound, why)
     } else if found.spec != spec || status.secret_version != version {
@@ -69,21 +77,40 @@ pub(super) fn plan(object: &Mirror, Observed { found, ca_pem, secret }: Observed
             MirrorState::Diverged => {
                 StatusReport::stalled(false, Reason::MirrorFailing, found.error)
             }
+            MirrorState::Forced => {
+                let why =
+                    "this cluster was promoted by force, and the other one may still be writable";
+                StatusReport::working(true, Reason::MirrorFailing, why)
+            }
+            MirrorState::NeedsFailBack => {
+                let why = format!(
+                    "the other cluster was promoted by force; run: geminga mirror failback {name}"
+                );
+                StatusReport::stalled(false, Reason::MirrorFailing, why)
+            }
+            MirrorState::Switching | MirrorState::FailingBack => {
+                StatusReport::working(true, Reason::Applying, found.waiting_for)
+            }
             _ => StatusReport::ready(),
         }
     };
     Plan { actions, status, report }
 }
 
-/// Whether the Mirror selects this topic, by its full name, and is not promoted yet.
-pub(super) fn reserves(mirror: &Mirror, topic: &str) -> bool {
-    let (namespace, name) = topic.rsplit_once('/').unwrap_or_default();
+/// Whether nothing may be created under this full name of a topic or a namespace, because it would block the Mirror's copy.
+pub(super) fn reserves(mirror: &Mirror, full_name: &str) -> bool {
+    let (namespace, name) = full_name.rsplit_once('/').unwrap_or_default();
+    if let Some(source) = &mirror.spec.geminga {
+        // Once it has the mirror, a standby refuses changes by itself.
+        return mirror.status.as_ref().is_none_or(|it| it.state.is_none())
+            && source.namespaces.iter().any(|it| it == full_name || it == namespace);
+    }
     let matches = |pattern: &str| {
         pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
     };
     let includes =
         |pattern: &str| matches(pattern) && pattern.starts_with('_') == name.starts_with('_');
-    let source = &mirror.spec.kafka;
+    let Some(source) = &mirror.spec.kafka else { return false };
     let is_included = match &source.topics[..] {
         [] => includes("*"),
         patterns => patterns.iter().any(|pattern| includes(pattern)),
@@ -95,9 +122,15 @@ pub(super) fn reserves(mirror: &Mirror, topic: &str) -> bool {
 }
 
 fn on_the_wire(spec: &MirrorSpec, ca_pem: String) -> pb::MirrorSpec {
-    let kafka = spec.kafka.clone();
-    pb::MirrorSpec {
-        source: Some(Source::Kafka(pb::KafkaSource {
+    let source = match (spec.geminga.clone(), spec.kafka.clone()) {
+        (Some(cluster), _) => Some(Source::Geminga(pb::GemingaSource {
+            urls: cluster.urls,
+            namespaces: cluster.namespaces,
+            ca_pem,
+            hold_ms: cluster.hold_ms.map(i64::unsigned_abs),
+            round_ms: cluster.round_ms.map_or(0, i32::unsigned_abs),
+        })),
+        (None, Some(kafka)) => Some(Source::Kafka(pb::KafkaSource {
             bootstrap_servers: kafka.bootstrap_servers,
             namespace: spec.namespace.clone(),
             topics: kafka.topics,
@@ -108,13 +141,15 @@ fn on_the_wire(spec: &MirrorSpec, ca_pem: String) -> pb::MirrorSpec {
             schema_registry_url: kafka.schema_registry_url.unwrap_or_default(),
             skip_acls: kafka.skip_acls,
         })),
-        bytes_per_second: spec.bytes_per_second.map_or(0, i64::unsigned_abs),
-    }
+        (None, None) => None,
+    };
+    pb::MirrorSpec { source, bytes_per_second: spec.bytes_per_second.map_or(0, i64::unsigned_abs) }
 }
 
 fn credentials(secret: &Secret) -> pb::MirrorCredentials {
     let entry = |key: &str| text(secret, key).unwrap_or_default().to_owned();
     pb::MirrorCredentials {
+        token: entry("token").trim().to_owned(),
         username: entry("username"),
         password: entry("password"),
         certificate_pem: entry("tls.crt"),

@@ -51,7 +51,7 @@ fn credentials_follow_their_secret_and_are_shown_nowhere() {
     let found = || Some(stored(&first));
     assert!(plan(&object, with_secret(found(), "old", "1")).actions.is_empty());
     assert_eq!(password(&plan(&object, with_secret(found(), "old", "2"))), Some("hunter2"));
-    object.spec.kafka.credentials_secret = None;
+    object.spec.kafka.as_mut().expect("its source").credentials_secret = None;
     assert_eq!(password(&plan(&object, seen(found()))), Some(""), "they leave with the Secret");
     (object.status, object.spec.bytes_per_second) = (None, Some(4_096));
     assert_eq!(password(&plan(&object, seen(found()))), None, "an adopted mirror keeps its own");
@@ -64,6 +64,10 @@ fn the_state_of_a_mirror_is_reported_and_never_corrected() {
     for (state, reason, is_stalled) in [
         (MirrorState::Copying, Reason::AsSpecified, false),
         (MirrorState::Promoted, Reason::AsSpecified, false),
+        (MirrorState::Writable, Reason::AsSpecified, false),
+        (MirrorState::Switching, Reason::Applying, false),
+        (MirrorState::Forced, Reason::MirrorFailing, false),
+        (MirrorState::NeedsFailBack, Reason::MirrorFailing, true),
         (MirrorState::Failing, Reason::MirrorFailing, false),
         (MirrorState::Diverged, Reason::MirrorFailing, true),
     ] {
@@ -88,4 +92,21 @@ fn a_mirror_reserves_the_topics_that_it_selects_until_it_is_promoted() {
     assert!(!reserves(&object, "acme/shop/a"));
     object.status = Some(MirrorStatus { promoted_topics: 1, ..MirrorStatus::default() });
     assert_eq!(reserved(&object), [false; 4]);
+}
+
+#[test]
+fn a_mirror_between_clusters_reserves_its_namespaces_until_the_server_has_it() {
+    let geminga = json!({"urls": ["https://east.example:8650"], "namespaces": ["acme/shop"]});
+    let spec = json!({"clusterRef": {"name": "demo"}, "geminga": geminga});
+    let mut object = Mirror::new("dr", serde_json::from_value(spec).expect("a spec"));
+    let names = ["acme/shop", "acme/shop/orders", "acme/shop-tail/orders", "public/default/a"];
+    let first = plan(&object, seen(None));
+    let found = pb::Mirror { state: MirrorState::Writable.into(), ..stored(&first) };
+    object.status = Some(first.status);
+    assert_eq!(names.map(|name| reserves(&object, name)), [true, true, false, false]);
+
+    let status = plan(&object, seen(Some(found))).status;
+    assert_eq!(status.state.as_deref(), Some("writable"));
+    object.status = Some(status);
+    assert_eq!(names.map(|name| reserves(&object, name)), [false; 4]);
 }

@@ -9,6 +9,7 @@ use super::{
     context::{Context, Error, Reached},
     cycle::Controlled,
     marks::Marks,
+    mirror::awaited_name,
 };
 use crate::{
     crd::{Reason, Schema, SchemaStatus, StatusReport},
@@ -41,7 +42,15 @@ impl Controlled for Schema {
             (None, Err(why)) => StatusReport::stalled(false, Reason::InvalidSpec, why),
             (None, Ok(wish)) => {
                 let observed = observe(self, &wish, context).await?;
-                return Ok(plan(&wish, &self.before(), &observed));
+                let planned = plan(&wish, &self.before(), &observed);
+                if planned.actions.is_empty() {
+                    return Ok(planned);
+                }
+                let (namespace, spec) = (self.namespace().unwrap_or_default(), &self.spec);
+                match awaited_name(&spec.namespace, &namespace, &spec.cluster_ref, context).await? {
+                    Some(report) => report,
+                    None => return Ok(planned),
+                }
             }
         };
         Ok(Plan { actions: Vec::new(), status: self.before(), report })
