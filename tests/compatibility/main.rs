@@ -92,14 +92,19 @@ async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_a_mirror_opens_whole() {
-    // The mirror calls its stored source, so the test takes that address and hangs up.
-    let listed = samples::MIRROR.answers.lines().next().expect("a question");
+    compare_without_source(&samples::MIRROR, "bootstrap_servers").await;
+}
+
+/// A mirror calls its stored source, so this takes that address, from a field of the first answer, and hangs up.
+async fn compare_without_source(sample: &Sample, field: &str) {
+    let listed = sample.answers.lines().next().expect("a question");
     let listed: serde_json::Value = serde_json::from_str(listed).expect("JSON");
-    let address = listed["answer"][0][0]["bootstrap_servers"][0].as_str().expect("an address");
+    let address = listed["answer"][0][0][field][0].as_str().expect("an address");
+    let address = address.trim_start_matches("http://");
     let source = tokio::net::TcpListener::bind(address).await.expect("the port is free");
     tokio::spawn(async move { while source.accept().await.is_ok() {} });
-    let directory = samples::MIRROR.unpacked();
-    compare(&samples::MIRROR, &Server::standalone(directory.path()).await.expect("it opens"));
+    let directory = sample.unpacked();
+    compare(sample, &Server::standalone(directory.path()).await.expect("it opens"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
