@@ -1194,6 +1194,58 @@ tests:
         eval_time: 50m
         exp_samples: []
 
+  - name: two clusters do not finish changing sides
+    interval: 1m
+    input_series:
+      - series: geminga_broker_mirror_switching{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 1x20
+      - series: geminga_broker_mirror_forced{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 1x20
+      - series: geminga_broker_mirror_needs_fail_back{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: GemingaMirrorSwitchStuck
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, mirror: dr}
+            exp_annotations:
+              summary: "a: mirror dr has not finished its switch, and both clusters may be on standby"
+              runbook: docs/operate/alerts.md#gemingamirrorswitchstuck
+      - alertname: GemingaMirrorBothWritable
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a, mirror: dr}
+            exp_annotations:
+              summary: "a: mirror dr was promoted by force, and the other cluster may still be writable"
+              runbook: docs/operate/alerts.md#gemingamirrorbothwritable
+      - alertname: GemingaMirrorNeedsFailBack
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, mirror: dr}
+            exp_annotations:
+              summary: "a: mirror dr copies nothing until its fail-back is complete"
+              runbook: docs/operate/alerts.md#gemingamirrorneedsfailback
+
+  - name: two clusters change sides within two minutes
+    interval: 1m
+    input_series:
+      - series: geminga_broker_mirror_switching{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 0x5 1 1 0x30
+      - series: geminga_broker_mirror_forced{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 0x5 1 1 0x30
+      - series: geminga_broker_mirror_needs_fail_back{geminga_cluster="a", instance="broker-0", mirror="dr"}
+        values: 0x5 1 1 0x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorSwitchStuck", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorBothWritable", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="GemingaMirrorNeedsFailBack", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+
   - name: a one-way send is refused
     interval: 1m
     input_series:

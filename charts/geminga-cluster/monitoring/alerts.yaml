@@ -471,3 +471,30 @@ groups:
           summary: >-
             {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} has {{ $value }} promoted topics that were still written at the source
           runbook: docs/operate/alerts.md#gemingamirrorsourcewritten
+
+      - alert: GemingaMirrorSwitchStuck
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_switching{geminga_cluster=~".*"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} has not finished its switch, and both clusters may be on standby
+          runbook: docs/operate/alerts.md#gemingamirrorswitchstuck
+
+      - alert: GemingaMirrorBothWritable
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_forced{geminga_cluster=~".*"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} was promoted by force, and the other cluster may still be writable
+          runbook: docs/operate/alerts.md#gemingamirrorbothwritable
+
+      - alert: GemingaMirrorNeedsFailBack
+        expr: max by (geminga_cluster, mirror) (max_over_time(geminga_broker_mirror_needs_fail_back{geminga_cluster=~".*"}[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: mirror {{ $labels.mirror }} copies nothing until its fail-back is complete
+          runbook: docs/operate/alerts.md#gemingamirrorneedsfailback

@@ -43,7 +43,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("brokers broker-stats", "run: geminga broker ls, geminga config show broker or geminga top"),
     (
         "clusters replication replicatedSubscriptionStatus",
-        "there is one cluster, without geo-replication; run: geminga cluster status",
+        "a standby cluster replaces geo-replication; run: geminga cluster status or geminga mirror ls",
     ),
     (
         "functions sinks sources sink source packages worker",
