@@ -122,8 +122,8 @@ reasons! {
         "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues.",
         "Retry after the given delay.";
     Standby, "STANDBY", Unavailable, Safe,
-        "A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them.",
-        "Use the mirror's source, or finish the move: geminga mirror release, geminga mirror promote.";
+        "A mirror copies the namespace, the topic, the group's offsets or the schemas, so nobody else may change them.",
+        "Use the mirror's source, or move over: geminga mirror switch, release or promote.";
     OutOfSequence, "OUT_OF_SEQUENCE", FailedPrecondition, Safe,
         "The batch does not follow the last batch accepted from this producer.",
         "Resend in order, starting after the sequence number given in the error.";
@@ -269,8 +269,8 @@ reasons! {
         "The mirror does not exist.",
         "List the mirrors: geminga mirror list.";
     MirrorNotReady, "MIRROR_NOT_READY", FailedPrecondition, Never,
-        "The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind.",
-        "Stop the clients that the message names, wait for the copy, and repeat the command.";
+        "The mirror cannot take this step now: the source is still in use, the copy is behind, or another step is under way.",
+        "Do what the message says, and repeat the command.";
     SourceUnavailable, "SOURCE_UNAVAILABLE", FailedPrecondition, Never,
         "The mirror's source cannot be reached, or has refused a request.",
         "Check the source's address, TLS settings, credentials and ACLs: geminga mirror check.";
