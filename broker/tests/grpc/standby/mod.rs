@@ -1,6 +1,7 @@
 //! Mirrors between two clusters (SB1 to SB10).
 
 mod catalog;
+mod failback;
 mod mirrors;
 mod owners;
 
