@@ -98,19 +98,17 @@ impl Client {
         self.topics().filter(|topic| !topic.holds_dead_letters())
     }
 
-    /// Kafka's id of a topic. It differs between clusters.
-    pub(super) fn uuid_of(&self, topic: TopicId) -> Uuid {
-        let cluster = key_hash(self.kafka.core.cluster_id().as_bytes());
+    /// Kafka's id of a topic. It differs between clusters, unless a mirror has copied the topic.
+    pub(super) fn uuid_of(&self, topic: &Topic) -> Uuid {
+        let here = || key_hash(self.kafka.core.cluster_id().as_bytes());
+        let cluster = topic.home.as_ref().map_or_else(here, |home| home.cluster_hash);
         // Its text must not begin with a dash, and ids that begin with 0 are Kafka's own.
-        (Uuid::from(cluster >> 2 | 1 << 30) << 96) | Uuid::from(topic.0)
+        (Uuid::from(cluster >> 2 | 1 << 30) << 96) | Uuid::from(topic.id.0)
     }
 
     pub(super) async fn topic_of(&self, uuid: Uuid) -> Result<Topic, Failure> {
-        let id = TopicId(uuid as u64);
-        let found = match self.uuid_of(id) == uuid {
-            true => self.session.lookup_by_id(id).await?,
-            false => None,
-        };
+        let found = self.session.lookup_by_id(TopicId(uuid as u64)).await?;
+        let found = found.filter(|topic| self.uuid_of(topic) == uuid);
         found.ok_or_else(|| Failure::new(Code::UNKNOWN_TOPIC_ID, "no topic has this id"))
     }
 }

@@ -141,7 +141,7 @@ fn described(
     });
     TopicMetadata {
         name: name.or_else(|| Some(client.shown(&topic.name))),
-        topic_id: client.uuid_of(topic.id),
+        topic_id: client.uuid_of(topic),
         partitions: partitions.collect(),
         ..TopicMetadata::default()
     }

@@ -181,7 +181,7 @@ async fn create_one(
             if refusal.reason == Reason::AlreadyExists { exists() } else { refusal.into() }
         })?;
         client.session.until_cached(&topic).await;
-        created.topic_id = client.uuid_of(topic.id);
+        created.topic_id = client.uuid_of(&topic);
     }
     Ok(created)
 }
@@ -214,7 +214,7 @@ async fn delete_one(client: &Client, deleted: &mut DeletedTopic) -> Result<(), F
     let seen = client.session.cached_topic(&name);
     client.session.delete_topic(DeleteTopicRequest { name: name.to_string() }).await?;
     if let Some(topic) = seen {
-        deleted.topic_id = client.uuid_of(topic.id);
+        deleted.topic_id = client.uuid_of(&topic);
         client.session.until_cached(&Topic { deleting: true, ..Topic::clone(&topic) }).await;
     }
     Ok(())

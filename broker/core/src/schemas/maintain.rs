@@ -120,7 +120,11 @@ async fn trim_and_copy(
     // A standby gets its snapshots and its log start from the source (SB5).
     let is_writable = !segment.ledger().is_standby();
     if is_writable && replay.snapshot_at > 0 {
+        let pairing = context.catalog.pairings().get(namespace);
         segment.ledger().set_policy(TierPolicy {
+            mirror_hold_ms: pairing
+                .filter(|it| !it.peer_cluster_id.is_empty())
+                .map(|it| it.hold_ms),
             deleted_below: Offset(replay.snapshot_at),
             retention_bytes: Some(u64::MAX),
             ..TierPolicy::default()

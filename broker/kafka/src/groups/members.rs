@@ -234,7 +234,7 @@ fn resolve(
 ) -> Result<Vec<group::Topic>, Code> {
     let client = group.client;
     let of = |topic: &Topic| group::Topic {
-        id: client.uuid_of(topic.id),
+        id: client.uuid_of(topic),
         name: client.shown(&topic.name),
         partitions: topic.segments.len() as i32,
     };

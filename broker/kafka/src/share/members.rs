@@ -94,7 +94,7 @@ impl Group<'_> {
             };
             Box::pin(self.subscribe(&topic)).await?;
             topics.push(group::Topic {
-                id: client.uuid_of(topic.id),
+                id: client.uuid_of(&topic),
                 name: client.shown(&topic.name),
                 partitions: topic.segments.len() as i32,
             });

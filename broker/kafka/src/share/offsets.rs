@@ -103,7 +103,7 @@ pub(crate) async fn delete_offsets(
         let mut response = DeleteShareGroupOffsetsResponse::default();
         for asked in &request.topics {
             let deleted = group.unsubscribe(&asked.topic_name).await.map_err(Failure::of_admin);
-            let topic_id = deleted.as_ref().map_or(0, |topic| client.uuid_of(topic.id));
+            let topic_id = deleted.as_ref().map_or(0, |topic| client.uuid_of(topic));
             let (error_code, error_message) = client.outcome(deleted.map(drop));
             let topic_name = asked.topic_name.clone();
             response.responses.push(DeletedShareTopic {
@@ -161,7 +161,7 @@ impl Group<'_> {
         });
         Ok(ShareOffsetsOfTopic {
             topic_name: asked.topic_name,
-            topic_id: topic.as_ref().map_or(0, |topic| client.uuid_of(topic.id)),
+            topic_id: topic.as_ref().map_or(0, |topic| client.uuid_of(topic)),
             partitions: partitions.collect(),
         })
     }
@@ -203,7 +203,7 @@ impl Group<'_> {
             let partition_index = start.partition_index;
             partitions.push(AlteredSharePartition { partition_index, error_code, error_message });
         }
-        let topic_id = topic.map_or(0, |topic| client.uuid_of(topic.id));
+        let topic_id = topic.map_or(0, |topic| client.uuid_of(&topic));
         AlteredShareTopic { topic_name: asked.topic_name.clone(), topic_id, partitions }
     }
 

@@ -53,7 +53,7 @@ fn listener() -> ListenerConfig {
     ListenerConfig::new(KAFKA, SocketAddr::from(([127, 0, 0, 1], 0)))
 }
 
-fn listens(config: &mut BrokerConfig) {
+pub(crate) fn listens(config: &mut BrokerConfig) {
     config.set_listener(listener());
 }
 
@@ -111,7 +111,7 @@ impl Wire {
         Some(R::KIND.decode(body, version).expect("an answer of its kind"))
     }
 
-    async fn ask<R: Request>(&mut self, request: R) -> R::Response {
+    pub(crate) async fn ask<R: Request>(&mut self, request: R) -> R::Response {
         self.send(&request).await;
         self.receive::<R>().await.expect("it is answered")
     }
@@ -157,7 +157,7 @@ impl Wire {
             .remove(0)
     }
 
-    async fn commit(
+    pub(crate) async fn commit(
         &mut self,
         group: &str,
         topic: &str,
@@ -176,7 +176,7 @@ impl Wire {
         self.ask(request).await.topics[0].partitions[0].error_code
     }
 
-    async fn committed(&mut self, group: &str, topic: &str, index: i32) -> (Code, i64) {
+    pub(crate) async fn committed(&mut self, group: &str, topic: &str, index: i32) -> (Code, i64) {
         let topics =
             Some(vec![TopicIndexes { name: topic.into(), partition_indexes: vec![index] }]);
         let groups =

@@ -4,6 +4,7 @@ mod catalog;
 mod failback;
 mod mirrors;
 mod owners;
+mod states;
 
 use geminga_metadata::{MetadataStore, keys};
 use geminga_proto::{

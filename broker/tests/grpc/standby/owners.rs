@@ -34,16 +34,16 @@ use crate::{
 
 const LOADS: &str = "geminga_broker_segment_load_duration_seconds_count";
 
-struct Side {
-    access: CoreAccess,
-    client: Client,
-    names: [NamespaceName; 1],
-    id: SegmentId,
+pub(super) struct Side {
+    pub(super) access: CoreAccess,
+    pub(super) client: Client,
+    pub(super) names: [NamespaceName; 1],
+    pub(super) id: SegmentId,
 }
 
 impl Side {
     /// Creates [`TOPIC`], and pairs its namespace.
-    async fn of(cluster: &Cluster, segments: u32) -> Self {
+    pub(super) async fn of(cluster: &Cluster, segments: u32) -> Self {
         let (access, client) = (cluster.broker().access(), cluster.client().await);
         client.topic(TOPIC, segments).await;
         let id = SegmentId { topic: cluster.topic_id(TOPIC).await, segment: 0 };
@@ -53,7 +53,7 @@ impl Side {
         side
     }
 
-    async fn change(&self, edit: fn(&mut Pairing)) -> Pairing {
+    pub(super) async fn change(&self, edit: fn(&mut Pairing)) -> Pairing {
         let edit = move |pairing: &mut Pairing| {
             edit(pairing);
             Ok(())
@@ -75,7 +75,7 @@ impl Side {
         StatesRequest { segments: vec![wanted], with_cursors: true, bytes_max: 1 << 20 }
     }
 
-    async fn state(&self) -> SegmentState {
+    pub(super) async fn state(&self) -> SegmentState {
         self.access
             .segment_states(&self.names, self.states())
             .await

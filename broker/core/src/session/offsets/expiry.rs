@@ -92,7 +92,12 @@ async fn delete(
     on_expired: impl Fn(),
 ) -> Result<(), Refusal> {
     let Some(topic) = shared.catalog.topic_by_id(subscription.topic).await? else { return Ok(()) };
-    let is_mirrored = topic.standby.is_some() || subscription.flags.is_held;
+    // No group can use a standby, so its idle time counts from the end of that (SB1).
+    let (now_ms, expires) = (shared.catalog.now_ms(), shared.config.kafka.expires);
+    let was_standby = shared.catalog.pairings().get(topic.name.namespace()).is_some_and(|it| {
+        it.is_standby || now_ms.saturating_sub(it.writable_since_ms) <= expires.as_millis() as u64
+    });
+    let is_mirrored = was_standby || topic.standby.is_some() || subscription.flags.is_held;
     if !is_mirrored && shared.catalog.mark_deleting_if_unchanged(subscription).await? {
         tracing::info!(topic = %topic.name, subscription = %subscription.name, "the subscription of an idle consumer group has expired");
         on_expired();

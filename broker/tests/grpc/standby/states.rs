@@ -1,0 +1,156 @@
+//! A promoted cluster with the cursors and ids of the other one (SB5, SB8, SB10).
+
+use geminga_core::messages::RecallHandle;
+use geminga_kafka_protocol::{
+    Code,
+    messages::{MetadataRequest, MetadataTopic},
+};
+use geminga_managed_ledger::list::{List, TERM_OFFSETS};
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
+use geminga_proto::{
+    internal::v1::SegmentState,
+    names::TopicName,
+    storage::v1::{pairing::Term, segment_role::Cut},
+    v1::{DoneRequest, Message, SendRequest, SubscriptionType, done_request::Reject},
+};
+use geminga_runtime::clock::{Clock, SystemClock};
+
+use super::{NAMESPACE, Regions, force, owners::Side, switch};
+use crate::{
+    half::{commit, prepared},
+    harness::{Client, Cluster, eventually},
+    kafka::{Wire, listens},
+    messages::{doing, done, message, receive_all, send, sending, subscribed},
+    schemas::avro,
+    types::{self, TOPIC},
+};
+
+const TERM: u64 = 7;
+
+impl Side {
+    async fn until_aligned(&self) {
+        let is_aligned = async || self.access.align_segments(&self.names[0]).await.is_ok();
+        eventually("the segments are aligned", is_aligned).await;
+    }
+
+    /// Becomes a standby that has all entries, but this older state.
+    async fn go_back_to(&self, state: SegmentState) {
+        let phase = self.change(|it| it.is_standby = true).await.phase;
+        self.until_aligned().await;
+        self.access.store_states(phase, 1, vec![state]).await.expect("stored");
+    }
+
+    async fn promote_by_force(&self) {
+        self.change(|it| (it.is_standby, it.terms) = (false, vec![Term { id: TERM, at_ms: 1 }]))
+            .await;
+        self.until_aligned().await;
+    }
+}
+
+/// Receives two messages, and rejects one.
+async fn reject(client: &Client, offset: u64) {
+    let received = receive_all(client, 2).await;
+    let id = received.into_iter().find(|one| one.offset == offset).expect("received").id;
+    let reject = vec![Reject { id, ..Reject::default() }];
+    assert_eq!(done(client, DoneRequest { reject, ..doing() }).await.expect("done"), [""]);
+}
+
+#[tokio::test]
+async fn a_new_dead_letter_is_no_repeat_of_a_copied_one_with_its_number() {
+    let cluster = Cluster::start().await;
+    subscribed(&cluster, 1, SubscriptionType::Shared).await;
+    let side = Side::of(&cluster, 1).await;
+    send(&side.client, sending([message("k", "a"), message("k", "b")])).await.unwrap();
+    let state = side.state().await;
+    reject(&side.client, 0).await;
+    types::dead_letters(&side.client, 1).await;
+    side.go_back_to(state).await;
+    side.promote_by_force().await;
+
+    let client = cluster.client().await;
+    reject(&client, 1).await;
+    let letters = cluster.topic_id(&format!("{TOPIC}~s~dlq")).await;
+    let ids = [geminga_proto::ids::SegmentId { topic: letters, segment: 0 }];
+    let has_both = async || side.access.segment_ends(&ids).await == Ok(vec![TERM_OFFSETS + 2]);
+    eventually("the second one is stored", has_both).await;
+}
+
+#[tokio::test]
+async fn a_copied_commit_of_a_half_message_counts_unless_its_message_was_cut() {
+    let cluster = Cluster::start().await;
+    let mut side = Side::of(&cluster, 1).await;
+    let (kept, cut) = (prepared(&side.client, "a").await, prepared(&side.client, "b").await);
+    let key = keys::segment_list(side.id);
+    side.id.topic = side.id.topic.half_logs()[0];
+    let state = side.state().await;
+    for id in [&kept, &cut] {
+        commit(&side.client, id).await.unwrap();
+    }
+    side.go_back_to(state).await;
+    let mut list = List::decode(&cluster.store.get(&key).await.unwrap().1.unwrap().value).unwrap();
+    list.role.cuts.push(Cut { term: TERM, offset: 1, next_offset: 2 });
+    cluster.store.txn(Txn::new().then(Op::put(key, list.encode().unwrap()))).await.unwrap();
+    side.promote_by_force().await;
+
+    let client = cluster.client().await;
+    for (id, expected) in [(&kept, (0, true)), (&cut, (2, false)), (&cut, (2, true))] {
+        let answer = commit(&client, id).await.unwrap();
+        assert_eq!((answer.offset, answer.duplicate), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_group_whose_commit_was_not_copied_begins_at_the_earliest_offset() {
+    let cluster = Cluster::start_with(listens).await;
+    let side = Side::of(&cluster, 1).await;
+    types::publish(&side.client, 1, 3).await;
+    let state = side.state().await;
+    assert_eq!(Wire::to(cluster.broker()).await.commit("g", "t", 0, 2).await, Code::NONE);
+    side.go_back_to(state).await;
+    side.promote_by_force().await;
+    assert_eq!(Wire::to(cluster.broker()).await.committed("g", "t", 0).await, (Code::NONE, 0));
+}
+
+#[tokio::test]
+async fn a_forced_promotion_keeps_the_copied_schemas_and_skips_ids() {
+    let regions = Regions::start().await;
+    let east = regions.east.client().await;
+    let first = east.register(NAMESPACE, "a", avro(r#""int""#)).await.unwrap();
+    regions.pair().await;
+    force(&regions.west).await;
+    let west = regions.west.client().await;
+    let register = async || west.register(NAMESPACE, "b", avro(r#""long""#)).await;
+    eventually("it is writable", async || register().await.is_ok()).await;
+    assert_eq!(register().await.unwrap(), (1_000_002, 1));
+    assert_eq!(west.register(NAMESPACE, "a", avro(r#""int""#)).await.unwrap(), first);
+}
+
+async fn kafka_id(cluster: &Cluster) -> u128 {
+    let topic = MetadataTopic { name: Some(super::TOPIC.into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+    let found = Wire::to(cluster.broker()).await.ask(request).await.topics.remove(0);
+    assert_eq!(found.error_code, Code::NONE);
+    found.topic_id
+}
+
+#[tokio::test]
+async fn a_topic_keeps_its_kafka_id_and_its_recall_handles_across_a_switch() {
+    let regions = Regions::start_as(|settings| listens(&mut settings.broker)).await;
+    let (east, name) = (regions.east.client().await, TopicName::parse(super::TOPIC).unwrap());
+    east.topic(super::TOPIC, 1).await;
+    let due_ms = SystemClock.now().0 + 3_600_000;
+    let delayed = Message { deliver_at_ms: Some(due_ms), ..message("k", "a") };
+    let request = SendRequest { topic: super::TOPIC.into(), ..sending([delayed]) };
+    let sent = send(&east, request).await.unwrap().remove(0);
+    let handle =
+        RecallHandle { segment: sent.segment, offset: sent.offset(), due_ms, label: "a".into() };
+    let session = regions.east.broker().access().mirror_session();
+    let handle = session.sign_recall(&session.stored_topic(&name).await.unwrap(), &handle);
+    let id = kafka_id(&regions.east).await;
+
+    regions.pair().await;
+    switch(&regions.west).await;
+    assert_eq!(kafka_id(&regions.west).await, id);
+    let session = regions.west.broker().access().mirror_session();
+    assert_eq!(session.recall(&name, handle).await.unwrap(), "a");
+}
