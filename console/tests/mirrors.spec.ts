@@ -1,7 +1,7 @@
 import { KafkaClient } from './support/kafka';
 import { look } from './support/look';
 import { freePort, type Sandbox } from './support/processes';
-import { standalone } from './support/server';
+import { type Server, standalone } from './support/server';
 import { expect, link, loaded, logIn, rows, stat, test } from './support/test';
 
 const ORDERS = 'public/default/orders';
@@ -69,4 +69,41 @@ test('a viewer sees that a topic is on standby, but not its mirror', async ({ pa
   await expect(link(page, 'old')).toHaveCount(0);
   await page.goto(server.page('/mirrors/old'));
   await loaded(page, 'the role admin on /');
+});
+
+test('the commands on a standby’s page force a promotion, fail back and switch', async ({ page, sandbox }) => {
+  const [east, west] = [await standalone(sandbox), await standalone(sandbox)];
+  const state = page.locator('h1 + .badge');
+  const follow = (at: Server, other: Server) =>
+    at.post('/mirrors', { name: 'dr', spec: { geminga: { urls: [other.url], namespaces: ['public/default'], round_ms: 100 } } });
+  async function run(title: string) {
+    const text = page.getByRole('group', { name: title }).locator('pre');
+    await expect(text).toBeVisible();
+    await sandbox.shell((await text.innerText()).replace(' --dry-run', ''));
+  }
+  await east.topic(ORDERS);
+  await east.publish(ORDERS, [{ value: 'copied' }]);
+  await follow(west, east);
+  await follow(east, west);
+  await expect.poll(() => west.get('/mirrors/dr')).toMatchObject({ topics: [{ partitions: [{ end: 1 }] }] });
+  await west.kill();
+  await east.publish(ORDERS, [{ value: 'uncopied' }]);
+  await east.kill();
+  await west.start();
+
+  await page.goto(west.page('/mirrors/dr'));
+  await expect(stat(page, 'To copy')).toContainText('unknown');
+  await run('Promote only if the source is lost');
+  await expect(state).toHaveText('forced');
+
+  await east.start();
+  await page.goto(east.page('/mirrors/dr'));
+  await expect(state).toHaveText('needs-fail-back');
+  await expect(stat(page, 'Lag')).toHaveCount(0);
+  await run('Fail back');
+  await expect(rows(page, 'Saved by a fail-back')).toHaveText([/public\/default-tail\/orders10$/]);
+  await expect(link(page, ORDERS)).toHaveAttribute('href', `/console/topics/${ORDERS}`);
+  await look(page, '/a standby cluster');
+  await run('Switch when you need to');
+  await expect(state).toHaveText('writable');
 });

@@ -21,6 +21,7 @@ const ROLES = {
   consume: 'consume: also read, seek and subscribe',
   declare: 'declare: create and delete, no messages',
   manage: 'manage: all of these, and configure',
+  mirror: 'mirror: copy to a standby cluster, with users',
   admin: 'admin: also operate and grant',
 };
 

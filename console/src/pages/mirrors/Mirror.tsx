@@ -1,6 +1,7 @@
 import { Link } from 'wouter-preact';
+import { post } from '../../api/call';
 import { mirrorPath, scopePath, topicPath } from '../../api/paths';
-import { usePoll } from '../../api/poll';
+import { useAsk, usePoll } from '../../api/poll';
 import { useRights } from '../../session/rights';
 import { command } from '../../text/command';
 import { bytes, count, sentence, span } from '../../text/format';
@@ -11,13 +12,14 @@ import { NotGranted, Shown } from '../../ui/Problem';
 import { useQuery } from '../../ui/query';
 import { Badge, Facts, Stats, Time, Unknown } from '../../ui/stats';
 import { type Columns, Table } from '../../ui/Table';
-import type { Mirror, MirrorGroup, MirrorProblem, MirrorTopic } from './api';
-import { State } from './Mirrors';
-import { nextStep } from './nextStep';
+import type { Mirror, MirrorGroup, MirrorProblem, MirrorTopic, TailTopic } from './api';
+import { hasLag, State } from './Mirrors';
+import { nextStep, nextStepOfPair } from './nextStep';
 
 /** Each call asks the source. */
 const EVERY_MS = 5000;
 const PAGE_SIZE = 50;
+const HOLD_MS = 86_400_000;
 
 const PROBLEMS: Columns<MirrorProblem> = [
   { title: 'Severity', cell: (p) => (p.blocking ? <Badge tone="bad">blocking</Badge> : <Badge tone="warn">warning</Badge>) },
@@ -29,6 +31,12 @@ const GROUPS: Columns<MirrorGroup> = [
   { title: 'At the source', cell: (g) => g.active && <Badge tone={g.released_at_ms ? 'warn' : undefined}>active</Badge> },
   { title: 'Released', cell: (g) => (g.released_at_ms ? <Time ms={g.released_at_ms} /> : <span class="quiet">not yet</span>) },
 ];
+const TAILS: Columns<TailTopic> = [
+  { title: 'Topic', look: 'words', cell: (t) => t.topic },
+  { title: 'Saved in', look: 'words', cell: (t) => <Link href={topicPath(t.saved_in)}>{t.saved_in}</Link> },
+  { title: 'Messages', look: 'number', cell: (t) => count(t.messages) },
+  { title: 'Republished', look: 'number minor', cell: (t) => count(t.republished) },
+];
 
 export function MirrorPage({ name }: { name: string }) {
   const rights = useRights('/');
@@ -37,7 +45,7 @@ export function MirrorPage({ name }: { name: string }) {
   const commands = () => ({
     'Show its status': command('mirror status', [name]),
     'Check it': command('mirror check', [name]),
-    'Preview the promotion': command('mirror promote', [name], { 'dry-run': true }),
+    'Preview the promotion': command('mirror promote', [name], { force: !!described.data?.spec.geminga, 'dry-run': true }),
   });
   return (
     <Page
@@ -56,18 +64,22 @@ export function MirrorPage({ name }: { name: string }) {
 }
 
 function Status(m: Mirror) {
-  const step = nextStep(m);
+  const isPair = !!m.spec.geminga;
+  const step = isPair ? nextStepOfPair(m) : nextStep(m);
   return (
     <>
       {m.error && <p class="callout bad">{sentence(m.error)}</p>}
-      <Stats
-        of={[
-          { label: 'Lag', value: span(m.lag_ms), note: 'behind the source' },
-          { label: 'To copy', value: toCopy(m.topics, m.lag_offsets), note: 'offsets' },
-          { label: 'Standby topics', value: count(m.standby_topics) },
-          { label: 'Promoted topics', value: count(m.promoted_topics) },
-        ]}
-      />
+      {m.waiting_for && <p class="callout warn">{sentence(`waiting for ${m.waiting_for}`)}</p>}
+      {hasLag(m) && (
+        <Stats
+          of={[
+            { label: 'Lag', value: span(m.lag_ms), note: 'behind the source' },
+            { label: 'To copy', value: toCopy(m.topics, m.lag_offsets), note: 'offsets' },
+            { label: 'Standby topics', value: count(m.standby_topics) },
+            ...(isPair ? [] : [{ label: 'Promoted topics', value: count(m.promoted_topics) }]),
+          ]}
+        />
+      )}
       {m.problems.length > 0 && (
         <Section title="Problems">
           <Table label="Problems" rows={m.problems} id={(p) => m.problems.indexOf(p)} columns={PROBLEMS} />
@@ -79,18 +91,36 @@ function Status(m: Mirror) {
           <p>{step.advice}</p>
         </div>
       </Section>
-      <Topics {...m} />
-      <Section title="Groups">
-        <Table
-          label="Groups"
-          rows={m.groups}
-          id={(g) => g.name}
-          columns={GROUPS}
-          empty="The source has reported no group with offsets in standby topics."
-        />
-      </Section>
+      {isPair && <Tails name={m.name} />}
+      {hasLag(m) && <Topics {...m} />}
+      {!isPair && (
+        <Section title="Groups">
+          <Table
+            label="Groups"
+            rows={m.groups}
+            id={(g) => g.name}
+            columns={GROUPS}
+            empty="The source has reported no group with offsets in standby topics."
+          />
+        </Section>
+      )}
       <Settings {...m} />
     </>
+  );
+}
+
+function Tails({ name }: { name: string }) {
+  const path = `${mirrorPath(name)}/tail`;
+  const tails = useAsk(path, (signal) => post<{ tails: TailTopic[] }>(path, {}, signal), { everyMs: EVERY_MS }).data?.tails;
+  if (!tails?.length) return null;
+  const commands = () => ({
+    'Print them': command('mirror tail', [name], { print: true }),
+    'Publish them again': command('mirror tail', [name], { republish: true }),
+  });
+  return (
+    <Section title="Saved by a fail-back" actions={<CopyAs of={commands} />}>
+      <Table label="Saved by a fail-back" rows={tails} id={(t) => t.topic} columns={TAILS} />
+    </Section>
   );
 }
 
@@ -117,7 +147,13 @@ function Topics({ topics, spec }: Mirror) {
           {
             title: 'Topic',
             look: 'words',
-            cell: (t) => <Link href={topicPath(`${spec.kafka?.namespace}/${t.name}`)}>{t.name}</Link>,
+            // A hidden topic has no page.
+            cell: (t) =>
+              t.name.includes('$') ? (
+                t.name
+              ) : (
+                <Link href={topicPath(spec.kafka ? `${spec.kafka.namespace}/${t.name}` : t.name)}>{t.name}</Link>
+              ),
           },
           { title: 'State', cell: (t) => <State of={t.state} /> },
           found.some((t) => t.error) && { title: 'Error', look: 'words', cell: (t) => t.error },
@@ -130,7 +166,7 @@ function Topics({ topics, spec }: Mirror) {
   );
 }
 
-const Settings = ({ spec: { kafka, bytes_per_second }, created_at_ms }: Mirror) => (
+const Settings = ({ spec: { kafka, geminga, bytes_per_second }, created_at_ms }: Mirror) => (
   <Section title="Settings">
     <div class="card">
       <Facts
@@ -142,6 +178,11 @@ const Settings = ({ spec: { kafka, bytes_per_second }, created_at_ms }: Mirror) 
             'Selected topics': kafka.topics.join(', ') || 'all',
             'Excluded topics': kafka.exclude_topics.join(', ') || undefined,
             Namespace: <Link href={scopePath(kafka.namespace)}>{kafka.namespace}</Link>,
+          }),
+          ...(geminga && {
+            'Other cluster': geminga.urls.join(', '),
+            Namespaces: geminga.namespaces.join(', '),
+            'Uncopied messages are kept for': span(geminga.hold_ms ?? HOLD_MS),
           }),
           Bandwidth: bytes_per_second ? `${bytes(bytes_per_second)}/s` : 'unlimited',
           Created: <Time ms={created_at_ms} />,

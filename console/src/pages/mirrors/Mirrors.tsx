@@ -17,7 +17,15 @@ const TONES: Partial<Record<MirrorState, Tone>> = {
   MIRROR_STATE_COPYING: 'good',
   MIRROR_STATE_FAILING: 'warn',
   MIRROR_STATE_DIVERGED: 'bad',
+  MIRROR_STATE_WRITABLE: 'good',
+  MIRROR_STATE_SWITCHING: 'warn',
+  MIRROR_STATE_FORCED: 'bad',
+  MIRROR_STATE_NEEDS_FAIL_BACK: 'bad',
+  MIRROR_STATE_FAILING_BACK: 'warn',
 };
+
+/** A cluster that follows no source reports a lag of 0, which must not look caught up. */
+export const hasLag = (m: Mirror) => !m.spec.geminga || m.lag_ms > 0 || m.state === 'MIRROR_STATE_COPYING';
 
 export const State = ({ of }: { of: MirrorState }) => <Badge tone={TONES[of]}>{word(of)}</Badge>;
 
@@ -43,18 +51,27 @@ function List() {
           id={(m) => m.name}
           empty={
             <>
-              There are no mirrors. <code>geminga mirror create</code> copies topics from Kafka at the same offsets.
+              There are no mirrors. <code>geminga mirror create</code> keeps a standby of another cluster, or copies topics from
+              Kafka.
             </>
           }
           columns={[
             { title: 'Mirror', look: 'words', cell: (m) => <Link href={mirrorPath(m.name)}>{m.name}</Link> },
             { title: 'State', cell: (m) => <State of={m.state} /> },
-            { title: 'Source', look: 'least words', cell: (m) => m.spec.kafka?.bootstrap_servers.join(', ') },
-            { title: 'Namespace', look: 'minor words', cell: (m) => m.spec.kafka?.namespace },
+            {
+              title: 'Source',
+              look: 'least words',
+              cell: (m) => (m.spec.geminga?.urls ?? m.spec.kafka?.bootstrap_servers)?.join(', '),
+            },
+            {
+              title: 'Namespace',
+              look: 'minor words',
+              cell: (m) => m.spec.geminga?.namespaces.join(', ') ?? m.spec.kafka?.namespace,
+            },
             { title: 'Standby topics', look: 'number minor', cell: (m) => count(m.standby_topics) },
-            { title: 'Promoted topics', look: 'number least', cell: (m) => count(m.promoted_topics) },
+            { title: 'Promoted topics', look: 'number least', cell: (m) => m.spec.kafka && count(m.promoted_topics) },
             { title: 'Problems', look: 'number minor', cell: (m) => count(m.problems.length) },
-            { title: 'Lag', look: 'number', cell: (m) => span(m.lag_ms) },
+            { title: 'Lag', look: 'number', cell: (m) => hasLag(m) && span(m.lag_ms) },
           ]}
         />
       )}

@@ -1,4 +1,5 @@
-export type MirrorState = `MIRROR_STATE_${'COPYING' | 'FAILING' | 'DIVERGED' | 'PROMOTED'}`;
+type PairState = 'WRITABLE' | 'SWITCHING' | 'FORCED' | 'NEEDS_FAIL_BACK' | 'FAILING_BACK';
+export type MirrorState = `MIRROR_STATE_${'COPYING' | 'FAILING' | 'DIVERGED' | 'PROMOTED' | PairState}`;
 export type MirrorTopic = {
   name: string;
   state: MirrorState;
@@ -18,11 +19,14 @@ type KafkaSource = {
   sasl_mechanism: string;
   schema_registry_url: string;
 };
+type GemingaSource = { urls: string[]; namespaces: string[]; hold_ms?: number };
+export type TailTopic = { topic: string; saved_in: string; messages: number; republished: number };
 export type Mirror = {
   name: string;
-  spec: { kafka?: KafkaSource; bytes_per_second: number };
+  spec: { kafka?: KafkaSource; geminga?: GemingaSource; bytes_per_second: number };
   state: MirrorState;
   error: string;
+  waiting_for: string;
   created_at_ms: number;
   lag_ms: number;
   lag_offsets: number;

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { Mirror, MirrorGroup, MirrorTopic } from './api';
-import { nextStep } from './nextStep';
+import { nextStep, nextStepOfPair } from './nextStep';
 
 const group = (name: string, active = false, released_at_ms = 0): MirrorGroup => ({ name, active, released_at_ms });
 const problem = { kind: 'schema', name: 'orders-value', message: 'its id is taken' };
@@ -22,4 +22,15 @@ test.each<[string, Partial<Mirror>, string]>([
     'http://h',
   );
   expect(step.command).toBe(`geminga mirror ${expected} --server http://h`);
+});
+
+test.each<[Mirror['state'], string]>([
+  ['MIRROR_STATE_COPYING', 'switch dr'],
+  ['MIRROR_STATE_WRITABLE', 'check dr'],
+  ['MIRROR_STATE_FAILING', 'promote dr --force --dry-run'],
+  ['MIRROR_STATE_DIVERGED', 'promote dr --force --dry-run'],
+  ['MIRROR_STATE_FORCED', 'status dr'],
+  ['MIRROR_STATE_NEEDS_FAIL_BACK', 'failback dr --dry-run'],
+])('the next command between two clusters in %s loses nothing', (state, expected) => {
+  expect(nextStepOfPair({ name: 'dr', state }, 'http://h').command).toBe(`geminga mirror ${expected} --server http://h`);
 });
