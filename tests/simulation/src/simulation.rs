@@ -12,8 +12,9 @@ use std::path::PathBuf;
 use harness::{
     coverage::Coverage,
     fleet::{self, Size},
-    run::run,
+    run::{Layer, run},
     seeds,
+    transactions::mirrors::{Mutant, Trial},
 };
 
 /// A number from the environment.
@@ -43,7 +44,7 @@ const FEW: u64 = 40;
 const MANY: u64 = 3_000;
 
 /// The seeds from one number to another, and a smaller share for each layer that has seeds of its own.
-fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 16] {
+fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 17] {
     let share = |seeds: u64| seeds / 8;
     let of = |layer| layer + share(from)..layer + share(to);
     let leased = seeds::LEASED + share(from)..seeds::LEASED + to / 2;
@@ -65,6 +66,7 @@ fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 16] {
         seeds::HALF_MESSAGES + from / 40..seeds::HALF_MESSAGES + to / 40,
         seeds::PARTITIONS + from / 20..seeds::PARTITIONS + to / 20,
         seeds::WORKERS + from / 20..seeds::WORKERS + to / 20,
+        seeds::MIRRORS + from / 20..seeds::MIRRORS + to / 20,
     ]
 }
 
@@ -99,6 +101,40 @@ fn one_seed_twice_is_one_run() {
     let hashes: std::collections::BTreeSet<u64> =
         (0..8).map(|seed| run(seed, seeds::layer_of(seed), false).fingerprint.1).collect();
     assert_eq!(hashes.len(), 8, "seeds differ");
+}
+
+/// The same script keeps every invariant without the mutant, and breaks this one with it.
+fn catches(mutant: Mutant, invariant: &str) {
+    if setting("SEED").or(setting("FIRST")).is_some() {
+        return;
+    }
+    for is_on in [false, true] {
+        let layer = Layer::Mirrors(Some(Trial { mutant, is_on }));
+        let outcome = run(seeds::MIRRORS, layer, setting("TRACE").is_some());
+        let (violation, events) = (outcome.violation, outcome.tail.join("\n"));
+        let broken = violation.as_ref().map(|violation| violation.invariant);
+        assert_eq!(broken, is_on.then_some(invariant), "\n{events}\n{layer:?}: {violation:?}");
+    }
+}
+
+#[test]
+fn a_mirror_that_reads_ends_before_cursors_is_caught() {
+    catches(Mutant::SwappedRound, "I31");
+}
+
+#[test]
+fn a_mirror_that_keeps_standby_only_in_memory_is_caught() {
+    catches(Mutant::StandbyInMemory, "I29");
+}
+
+#[test]
+fn a_mirror_that_obeys_a_late_cancel_is_caught() {
+    catches(Mutant::LateCancel, "I29");
+}
+
+#[test]
+fn a_mirror_that_shows_a_child_before_its_parent_is_caught() {
+    catches(Mutant::EarlyChild, "I33");
 }
 
 /// Without `biased`, tokio tries the branches in an order that no seed controls.

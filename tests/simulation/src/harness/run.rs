@@ -27,7 +27,7 @@ use super::{
     plan::{ClusterPlan, DispatchPlan, LedgerPlan, SegmentPlan},
     restore_run,
     segment_run::{self, Producer, Segment},
-    transactions,
+    transactions::{self, mirrors},
     world::{ClientNode, World},
 };
 
@@ -90,6 +90,8 @@ pub(crate) enum Layer {
     Partitions,
     /// Workers on `Work`, over several whole brokers.
     Workers,
+    /// A namespace that changes sides between two clusters of whole brokers.
+    Mirrors(Option<mirrors::Trial>),
 }
 
 /// Runs one seed on a runtime of its own.
@@ -107,6 +109,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
             | Layer::Exchanges
             | Layer::Partitions
             | Layer::Workers
+            | Layer::Mirrors(_)
     ) {
         builder.enable_io(); // a broker binds a port, though nobody connects to it
     }
@@ -137,6 +140,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Exchanges => Box::pin(transactions::run_exchanges(&world)).await,
                 Layer::Partitions => Box::pin(transactions::run_partitions(&world)).await,
                 Layer::Workers => Box::pin(transactions::run_workers(&world)).await,
+                Layer::Mirrors(trial) => Box::pin(mirrors::run(&world, trial)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
                     let clients = maintenance_run::run(&world).await;

@@ -61,6 +61,9 @@ pub(crate) const PARTITIONS: u64 = 14_000_000;
 /// A million seeds from here on exercise workers over several whole brokers.
 pub(crate) const WORKERS: u64 = 15_000_000;
 
+/// A million seeds from here on exercise a mirror between two clusters of whole brokers.
+pub(crate) const MIRRORS: u64 = 16_000_000;
+
 /// The layer that a seed exercises.
 pub(crate) fn layer_of(seed: u64) -> Layer {
     match seed % 4 {
@@ -68,6 +71,7 @@ pub(crate) fn layer_of(seed: u64) -> Layer {
         _ if (HALF_MESSAGES..HALF_MESSAGES + 1_000_000).contains(&seed) => Layer::HalfMessages,
         _ if (PARTITIONS..PARTITIONS + 1_000_000).contains(&seed) => Layer::Partitions,
         _ if (WORKERS..WORKERS + 1_000_000).contains(&seed) => Layer::Workers,
+        _ if (MIRRORS..MIRRORS + 1_000_000).contains(&seed) => Layer::Mirrors(None),
         _ if seed >= EXCHANGES => Layer::Exchanges,
         _ if seed >= TRANSACTIONS && seed % 64 == 1 => Layer::Aborts,
         _ if seed >= TRANSACTIONS && seed % 64 == 2 => Layer::Races,

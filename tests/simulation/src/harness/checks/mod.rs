@@ -12,6 +12,7 @@
 //! - [`half`]: I27, for half messages
 //! - [`partitions`]: progress during a partition, and late requests
 //! - [`workers`]: the promises of a work queue
+//! - [`mirrors`]: I28 to I33, and the promises to clients across two clusters
 //! - [`shares`]: how ledgers are spread over bookies
 //!
 //! Each checks every event as it occurs, so that a violation appears next to its cause in the trace.
@@ -23,6 +24,7 @@ mod dispatch;
 pub(crate) mod half;
 mod kafka;
 mod ledger;
+pub(crate) mod mirrors;
 pub(crate) mod partitions;
 mod segment;
 pub(crate) mod shares;

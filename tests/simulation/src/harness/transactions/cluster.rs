@@ -9,7 +9,7 @@ use std::{
 
 use geminga_broker::{
     Broker, BrokerConfig, BrokerParts,
-    config::{Addressing, KAFKA, ListenerConfig},
+    config::{Addressing, KAFKA, ListenerConfig, PeerTransport},
     metrics::Metrics,
     restore,
 };
@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Plan,
     calls::{Calls, Peer, address_of},
+    mirrors::Region,
 };
 use crate::harness::{
     application::server::WatchedClock,
@@ -42,7 +43,7 @@ use crate::harness::{
     world::World,
 };
 
-/// Their incarnations are counted from 1.
+/// Their incarnations are counted from 1, and those of a second cluster follow.
 pub(super) const BOOKIES: u32 = 3;
 /// The time that a broker has to stop.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -54,6 +55,7 @@ pub(super) struct Cluster {
     pub(super) calls: Arc<Calls>,
     bookies: Vec<MemoryBookie>,
     cold: ColdStorage,
+    region: Option<Region>,
     state: Mutex<State>,
 }
 
@@ -71,8 +73,10 @@ struct Process {
 }
 
 impl Cluster {
-    pub(super) async fn start(world: &Arc<World>, plan: &Plan) -> Self {
-        let bookies: Vec<_> = (1..=BOOKIES).map(|at| MemoryBookie::new(Incarnation(at))).collect();
+    pub(super) async fn start(world: &Arc<World>, plan: &Plan, region: Option<Region>) -> Self {
+        let before = region.as_ref().map_or(0, |region| BOOKIES * region.side as u32);
+        let bookies: Vec<_> =
+            (1..=BOOKIES).map(|at| MemoryBookie::new(Incarnation(before + at))).collect();
         for bookie in &bookies {
             world.loopback.attach(bookie.incarnation(), Arc::new(bookie.clone()));
         }
@@ -82,7 +86,7 @@ impl Cluster {
         let store: SharedStore = Arc::new(MemoryStore::new());
         let state = Mutex::new(State { store, generation: 0, processes: BTreeMap::new() });
         let (calls, cold) = (Calls::new(world), ColdStorage::in_memory());
-        let cluster = Self { world: Arc::clone(world), calls, bookies, cold, state };
+        let cluster = Self { world: Arc::clone(world), calls, bookies, cold, region, state };
         cluster.fill_disks(false).await;
         cluster.start_all(plan).await;
         cluster
@@ -92,7 +96,7 @@ impl Cluster {
         self.state.lock().expect("no panic in here")
     }
 
-    fn store(&self) -> SharedStore {
+    pub(super) fn store(&self) -> SharedStore {
         self.state().store.clone()
     }
 
@@ -124,8 +128,9 @@ impl Cluster {
 
     pub(super) async fn start_broker(&self, plan: &Plan, number: u64) {
         let (world, storage) = (&self.world, Tasks::new("storage"));
+        let store = self.region.as_ref().map_or_else(|| self.store(), |it| it.store(self.store()));
         let store =
-            FaultyStore::new(self.store(), world.random.fork(), FaultPlan::default(), &world.ether);
+            FaultyStore::new(store, world.random.fork(), FaultPlan::default(), &world.ether);
         let view = StoreView::new(store, TxnBook::default(), world.history.clone());
         let view = view.apart(Duration::from_millis(1 + number));
         let store: SharedStore = Arc::new(view.clone());
@@ -175,7 +180,12 @@ impl Cluster {
             addressing: Addressing::Front,
             ..ListenerConfig::new(KAFKA, any_port)
         });
-        config.peer_transport = Some(Arc::new(Peer { calls: Arc::clone(&self.calls), number }));
+        let peer = Peer { calls: Arc::clone(&self.calls), number };
+        let transport: Arc<dyn PeerTransport> = match &self.region {
+            Some(region) => region.transport(peer),
+            None => Arc::new(peer),
+        };
+        config.peer_transport = Some(transport);
         // Otherwise a policy would load the segments, and these would wake their coordinators.
         config.unasked_interval = Duration::from_secs(3_600);
         if plan.idles {

@@ -16,6 +16,7 @@ pub(crate) mod events;
 mod exchanges;
 mod half;
 mod kafka;
+pub(crate) mod mirrors;
 mod operator;
 mod partitions;
 mod processor;
@@ -56,6 +57,8 @@ const LATE_MS_MAX: u64 = 12_000;
 const LARGE_BYTES: u64 = 1 << 20;
 /// The ack timeout of all subscriptions.
 const LEASE_MS: u64 = 2_000;
+/// The brokers of each of two clusters.
+const MIRROR_BROKERS: u64 = 2;
 /// A run that takes longer is stuck; virtual time.
 const RUN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
@@ -170,6 +173,18 @@ impl Plan {
         Self { consumer_grace_ms: 5_000, bookie_delay_ms_max, ..Self::for_races(random) }
     }
 
+    /// One of two clusters. Only the calls between the two are late.
+    fn for_mirrors(random: &Random) -> Self {
+        let (delay_ms_max, lose) = (one_of(random, &[2, 10]), one_of(random, &[0.0, 0.0, 0.005]));
+        Self {
+            brokers: MIRROR_BROKERS,
+            weather: Weather { delay_ms_max, lose, ..Weather::default() },
+            bookie_delay_ms_max: one_of(random, &[1, 10]),
+            roll_bytes: one_of(random, &[3_000, LARGE_BYTES]),
+            ..Self::draw(random)
+        }
+    }
+
     /// One broker without faults, whose logs roll and write snapshots often.
     fn for_aborts(random: &Random) -> Self {
         Self {
@@ -264,7 +279,7 @@ pub(crate) async fn run_workers(world: &Arc<World>) {
 async fn play(world: &Arc<World>, plan: Plan, script: impl AsyncFnOnce(&Arc<Scene>, &Tasks)) {
     let history = world.history.clone();
     history.note(format!("{plan:?}"));
-    let (start, cluster) = (Instant::now(), Cluster::start(world, &plan).await);
+    let (start, cluster) = (Instant::now(), Cluster::start(world, &plan, None).await);
     let (world, is_calm) = (Arc::clone(world), AtomicBool::new(false));
     let scene = Arc::new(Scene { world, history, plan, start, cluster, is_calm });
     let clients = Tasks::new("clients");
