@@ -14,8 +14,8 @@ use geminga_proto::{
     admin::v1::{MirrorSpec, mirror_spec::Source},
     reason::Reason,
     storage::v1::{
-        MirrorCourse, MirrorDefinition, MirrorRound, MirrorValue, MirroredAcl, MirroredTopic,
-        mirror_value::Part,
+        MirrorCourse, MirrorDefinition, MirrorFailure, MirrorRound, MirrorValue, MirroredAcl,
+        MirroredTopic, mirror_value::Part,
     },
 };
 use geminga_runtime::boxed;
@@ -42,6 +42,7 @@ pub(crate) struct StoredMirror {
     pub round_revision: Option<Revision>,
     pub course: MirrorCourse,
     pub course_revision: Option<Revision>,
+    pub failure: MirrorFailure,
     pub topics: BTreeMap<String, MirroredTopic>,
     /// The time of each group's release.
     pub released: BTreeMap<String, u64>,
@@ -96,6 +97,7 @@ fn put(all: &mut StoredMirrors, item: &KeyValue) {
         Some(Part::Course(course)) => {
             (stored.course, stored.course_revision) = (course, Some(item.mod_revision))
         }
+        Some(Part::Failure(failure)) => stored.failure = failure,
         Some(Part::Topic(topic)) => stored.topics.extend([(topic.name.clone(), topic)]),
         Some(Part::Group(group)) => stored.released.extend([(group.name, group.released_at_ms)]),
         Some(Part::Acl(acl)) => stored.acls.extend([(part, acl)]),
