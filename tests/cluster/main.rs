@@ -23,6 +23,7 @@ mod members;
 mod readme;
 mod split;
 mod stale;
+mod standby;
 mod storage;
 mod telemetry;
 mod zones;

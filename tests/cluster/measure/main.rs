@@ -17,6 +17,7 @@ mod probe;
 mod proportion;
 mod rounds;
 mod sizing;
+mod standby;
 mod subscriptions;
 mod throttled_disk;
 mod tiering;

@@ -46,6 +46,11 @@ impl Balancer {
         self.targets.lock().expect("nobody panics with it").push_back(target.to_owned());
     }
 
+    /// Open connections stay with their targets.
+    pub fn replace(&self, targets: Vec<String>) {
+        *self.targets.lock().expect("nobody panics with it") = targets.into();
+    }
+
     /// While it is on, requests pass and answers do not. The connections that have lost some are closed afterwards.
     pub fn lose_answers(&self, on: bool) {
         self.loses_answers.send_replace(on);

@@ -21,6 +21,8 @@ pub struct ClusterSpec {
     pub brokers: usize,
     /// Settings of every process, as flags without their dashes.
     pub settings: Vec<(&'static str, String)>,
+    /// Further settings of the brokers alone.
+    pub broker_settings: Vec<(&'static str, String)>,
     /// Further variables of every process.
     pub environment: Vec<(&'static str, String)>,
     /// The way in which Kafka clients reach the brokers; none if they do not.
@@ -29,6 +31,8 @@ pub struct ClusterSpec {
     pub pulsar: Option<Addressing>,
     /// Whether the brokers listen for AMQP clients.
     pub has_amqp: bool,
+    /// The same for RocketMQ's remoting clients.
+    pub has_remoting: bool,
 }
 
 impl Default for ClusterSpec {
@@ -38,10 +42,12 @@ impl Default for ClusterSpec {
             bookies: vec![BookieSpec::default(); 3],
             brokers: 2,
             settings: Vec::new(),
+            broker_settings: Vec::new(),
             environment: Vec::new(),
             kafka: None,
             pulsar: None,
             has_amqp: false,
+            has_remoting: false,
         }
     }
 }
@@ -74,6 +80,7 @@ pub struct Cluster {
     pub etcd: Etcd,
     members: BTreeMap<String, Member>,
     settings: Vec<(&'static str, String)>,
+    broker_settings: Vec<(&'static str, String)>,
     environment: Vec<(&'static str, String)>,
     directory: TempDir,
     /// Whether the members go round their proxies.
@@ -116,12 +123,16 @@ impl Cluster {
             etcd,
             members: BTreeMap::new(),
             settings: spec.settings.clone(),
+            broker_settings: spec.broker_settings.clone(),
             environment: spec.environment.clone(),
             directory,
             direct,
             network,
             listeners: Listeners::new(spec.kafka, spec.pulsar, spec.has_amqp).await,
         };
+        if spec.has_remoting {
+            cluster.listeners.add_remoting();
+        }
         for (number, bookie) in spec.bookies.iter().enumerate() {
             cluster.add_bookie(&format!("bookie-{number}"), bookie).await;
         }
@@ -175,6 +186,7 @@ impl Cluster {
             flag("metadata-endpoints", &endpoints),
         ];
         command.extend(self.settings_for("bookie-").map(|(k, v)| flag(k, v)));
+        command.extend(self.broker_settings.iter().map(|(k, v)| flag(k, v)));
         command.extend(self.listeners.add_on(host));
         if self.network.is_some() {
             command.push(flag("broker-zone", ZONES[self.brokers().len() % ZONES.len()]));
@@ -271,6 +283,11 @@ impl Cluster {
     /// `host:port` of a member.
     pub fn address(&self, id: &str) -> &str {
         &self.members[id].address
+    }
+
+    /// `host:port` of a member's listener for health and metrics.
+    pub fn health(&self, id: &str) -> &str {
+        &self.members[id].health
     }
 
     /// The answer of a member's `/readyz`; none if it gives none.

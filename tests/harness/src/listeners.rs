@@ -1,4 +1,4 @@
-//! The brokers' listeners for Kafka, Pulsar and AMQP clients, and the addresses with which those clients begin.
+//! The brokers' listeners for Kafka, Pulsar, AMQP and RocketMQ clients, and the addresses with which those clients begin.
 
 #![allow(dead_code, reason = "each test target uses a part of the harness")]
 
@@ -38,6 +38,10 @@ impl Listeners {
         Self(all)
     }
 
+    pub(crate) fn add_remoting(&mut self) {
+        self.0.insert("rocketmq", (Vec::new(), None));
+    }
+
     /// Chooses the addresses of one more broker, and returns its flags.
     pub fn add(&mut self) -> Vec<String> {
         self.add_on(Host::LOCAL)
@@ -49,7 +53,7 @@ impl Listeners {
             let listen = host.free_address();
             let addressing = if front.is_some() { "front" } else { "owners" };
             flags.push(format!("--{protocol}-listen={listen}"));
-            if *protocol != "amqp" {
+            if matches!(*protocol, "kafka" | "pulsar") {
                 flags.push(format!("--{protocol}-addressing={addressing}"));
             }
             if let Some(front) = front {

@@ -1,4 +1,4 @@
-//! An AMQP client that never reconnects or retries. `cargo measure overload` also includes this file.
+//! An AMQP client that never reconnects or retries. `cargo cluster` and `cargo measure overload` also include this file.
 
 use std::collections::VecDeque;
 

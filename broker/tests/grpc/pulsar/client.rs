@@ -1,4 +1,4 @@
-//! A Pulsar client that never reconnects or retries.
+//! A Pulsar client that never reconnects or retries. `cargo cluster` also includes this file.
 
 use std::collections::VecDeque;
 
@@ -124,7 +124,14 @@ impl Wire {
         token: Option<&str>,
     ) -> Answer<Self> {
         let socket = TcpStream::connect(broker.pulsar_address().expect("it listens")).await;
-        let socket = socket.expect("connects");
+        Self::connect_on(socket.expect("connects"), version, token).await
+    }
+
+    pub(crate) async fn connect_on(
+        socket: TcpStream,
+        version: &str,
+        token: Option<&str>,
+    ) -> Answer<Self> {
         socket.set_nodelay(true).map_err(|_| None)?;
         let mut wire = Self { socket, connected: pb::Connected::default(), later: VecDeque::new() };
         let connect = pb::Connect {

@@ -1,4 +1,4 @@
-//! One connection of a remoting client.
+//! One connection of a remoting client. `cargo cluster` also includes this file.
 
 use std::net::SocketAddr;
 
@@ -6,15 +6,15 @@ use bytes::{Buf, BytesMut};
 use geminga_broker::Broker;
 use geminga_rocketmq::remoting::{Command, Response};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
 
 use crate::harness::TIMEOUT;
 
-pub(crate) struct Remote {
-    pub socket: TcpStream,
+pub(crate) struct Remote<S = TcpStream> {
+    pub socket: S,
     /// The access key of each request.
     pub token: Option<String>,
     buffer: BytesMut,
@@ -31,6 +31,12 @@ impl Remote {
     pub(crate) async fn at(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).await.expect("connected");
         socket.set_nodelay(true).expect("set");
+        Self::over(socket)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Remote<S> {
+    pub(crate) fn over(socket: S) -> Self {
         Self { socket, token: None, buffer: BytesMut::new(), unread: Vec::new(), last_opaque: 0 }
     }
 
@@ -42,6 +48,7 @@ impl Remote {
             request = request.with("AccessKey", token);
         }
         let _or_no_answer_comes = self.socket.write_all(&request.encode()).await;
+        let _or_no_answer_comes = self.socket.flush().await;
         request.opaque
     }
 

@@ -1,4 +1,4 @@
-//! A RocketMQ client that makes each call once.
+//! A RocketMQ client that makes each call once. `cargo cluster` also includes this file.
 
 use geminga_broker::Broker;
 use geminga_rocketmq::pb::{self, Code, Time, receive_response::Content};
@@ -64,7 +64,11 @@ fn path(call: &str) -> PathAndQuery {
 
 impl Mq {
     pub(super) async fn connect(broker: &Broker, token: Option<&str>) -> Option<Self> {
-        let endpoint = Channel::from_shared(format!("http://{}", broker.address())).expect("valid");
+        Self::at(format!("http://{}", broker.address()), token).await
+    }
+
+    pub(super) async fn at(url: String, token: Option<&str>) -> Option<Self> {
+        let endpoint = Channel::from_shared(url).expect("valid");
         let channel = endpoint.connect().await.ok()?;
         Some(Self { channel, access_key: token.unwrap_or_default().to_owned() })
     }
