@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     book::{Book, Era, Event},
-    clients::{Door, Failure, TOPICS, connect},
+    clients::{Failure, TOPICS, Target, connect},
     regions::Region,
 };
 use crate::harness::eventually_ok;
@@ -87,14 +87,14 @@ impl Applications {
         for (&topic, book) in &books.0 {
             for (group, produces) in [(&mut all.producers, true), (&mut all.consumers, false)] {
                 // A producer and its consumer begin at different brokers.
-                let mut doors = Vec::new();
+                let mut targets = Vec::new();
                 for broker in [produces, !produces].map(usize::from) {
-                    doors.extend(regions.iter().map(|region| Door::of(region, broker, token)));
+                    targets.extend(regions.iter().map(|region| Target::of(region, broker, token)));
                 }
                 let (book, stop) = (Rc::clone(book), group.stop.clone());
                 group
                     .tasks
-                    .spawn_local(Application { topic, era, book, stop }.run(doors, produces));
+                    .spawn_local(Application { topic, era, book, stop }.run(targets, produces));
             }
         }
         all
@@ -118,18 +118,18 @@ struct Application {
 }
 
 impl Application {
-    async fn run(self, doors: Vec<Door>, produces: bool) {
+    async fn run(self, targets: Vec<Target>, produces: bool) {
         let mut failures = 0;
         while self.goes_on().await {
-            let door = &doors[failures % doors.len()];
+            let target = &targets[failures % targets.len()];
             let (role, ended) = match produces {
-                true => ("producer", self.produce(door).await),
-                false => ("consumer", self.consume(door).await),
+                true => ("producer", self.produce(target).await),
+                false => ("consumer", self.consume(target).await),
             };
             if let Err(Failure(why)) = ended {
                 let mut book = self.book.borrow_mut();
                 let why = format!("tick {}: {why:.400}", book.now);
-                book.failures.insert(format!("{role} in {}", door.region), why);
+                book.failures.insert(format!("{role} in {}", target.region), why);
                 failures += 1;
             }
         }
@@ -144,17 +144,17 @@ impl Application {
         self.book.borrow().now
     }
 
-    fn note(&self, door: &Door, value: &str, event: Event) {
-        self.book.borrow_mut().note(value, self.era, door.region, event);
+    fn note(&self, target: &Target, value: &str, event: Event) {
+        self.book.borrow_mut().note(value, self.era, target.region, event);
     }
 
-    async fn produce(&self, door: &Door) -> Result<(), Failure> {
-        let mut connection = timeout(CALL_TIMEOUT, connect(self.topic, door)).await??;
+    async fn produce(&self, target: &Target) -> Result<(), Failure> {
+        let mut connection = timeout(CALL_TIMEOUT, connect(self.topic, target)).await??;
         for commits in COMMITS.into_iter().cycle() {
             let value = format!("{}-{:05}", self.topic, self.now());
-            self.note(door, &value, Event::Sent { commits });
+            self.note(target, &value, Event::Sent { commits });
             let place = timeout(CALL_TIMEOUT, connection.send(&value, commits)).await??;
-            self.note(door, &value, Event::Receipt(place));
+            self.note(target, &value, Event::Receipt(place));
             if !self.goes_on().await {
                 break;
             }
@@ -162,16 +162,18 @@ impl Application {
         Ok(())
     }
 
-    async fn consume(&self, door: &Door) -> Result<(), Failure> {
+    async fn consume(&self, target: &Target) -> Result<(), Failure> {
         let since = self.now();
-        let mut connection = timeout(CALL_TIMEOUT, connect(self.topic, door)).await??;
+        let mut connection = timeout(CALL_TIMEOUT, connect(self.topic, target)).await??;
         timeout(CALL_TIMEOUT, connection.subscribe()).await??;
         for _ in 0..POLLS {
             let values = timeout(CALL_TIMEOUT, connection.receive()).await??;
             if !values.is_empty() {
-                values.iter().for_each(|value| self.note(door, value, Event::Delivered { since }));
+                values
+                    .iter()
+                    .for_each(|value| self.note(target, value, Event::Delivered { since }));
                 timeout(CALL_TIMEOUT, connection.acknowledge()).await??;
-                values.iter().for_each(|value| self.note(door, value, Event::Acked));
+                values.iter().for_each(|value| self.note(target, value, Event::Acked));
             }
             if !self.goes_on().await {
                 break;

@@ -159,7 +159,7 @@ impl Book {
             (!is_aborted && !is_stored && (receipt.is_some() || was_seen), "it is lost"),
             (stored.len() > 1 || saved.len() > 1, "it is stored twice"),
             (
-                places.is_some_and(|(told, found)| told != *found),
+                places.is_some_and(|(reported, found)| reported != *found),
                 "it is not where its receipt says",
             ),
             (

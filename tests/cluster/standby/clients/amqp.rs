@@ -12,7 +12,7 @@ use geminga_client::MessageId;
 use tokio::net::TcpStream;
 
 use self::client::{Login, Wire, consumer, prefetch, queue};
-use super::{Connection, Door, Failure};
+use super::{Connection, Failure, Target};
 
 const QUEUE: &str = "amqp";
 /// The two channels.
@@ -25,9 +25,9 @@ struct Amqp {
     delivery_tag: u64,
 }
 
-pub(super) async fn connect(door: &Door) -> Result<Box<dyn Connection>, Failure> {
-    let socket = TcpStream::connect(&door.amqp).await?;
-    let mut wire = Wire::log_in_on(socket, Login::plain(&door.token)).await?;
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Failure> {
+    let socket = TcpStream::connect(&target.amqp).await?;
+    let mut wire = Wire::log_in_on(socket, Login::plain(&target.token)).await?;
     wire.open_host("/").await?;
     wire.call(CONFIRMED, &queue(QUEUE)).await?;
     wire.call(CONFIRMED, &ConfirmSelect::default()).await?;

@@ -15,7 +15,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Connection, Door, Failure, HOLD, at, text};
+use super::{Connection, Failure, HOLD, Target, at, text};
 
 const TOPIC: &str = "kafka";
 const GROUP: &str = "g";
@@ -27,10 +27,10 @@ struct Kafka {
     position: i64,
 }
 
-pub(super) async fn connect(door: &Door) -> Result<Box<dyn Connection>, Failure> {
-    let mut kafka = Kafka { socket: TcpStream::connect(&door.kafka).await?, position: 0 };
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Failure> {
+    let mut kafka = Kafka { socket: TcpStream::connect(&target.kafka).await?, position: 0 };
     check(kafka.ask(SaslHandshakeRequest { mechanism: "PLAIN".into() }).await?.error_code)?;
-    let auth_bytes = format!("\0app\0{}", door.token).into();
+    let auth_bytes = format!("\0app\0{}", target.token).into();
     check(kafka.ask(SaslAuthenticateRequest { auth_bytes }).await?.error_code)?;
     Ok(Box::new(kafka))
 }

@@ -36,7 +36,7 @@ impl<E: Debug> From<E> for Failure {
 
 /// The settings with which clients reach one broker.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct Target {
     pub(super) region: &'static str,
     token: String,
     ca_file: String,
@@ -48,7 +48,7 @@ pub(super) struct Door {
     remoting: String,
 }
 
-impl Door {
+impl Target {
     pub(super) fn of(region: &Region, broker: usize, token: &str) -> Self {
         let Region { cluster, access, .. } = region;
         let [kafka, pulsar, amqp, remoting] =
@@ -84,16 +84,16 @@ pub(super) trait Connection {
 
 pub(super) async fn connect(
     topic: &'static str,
-    door: &Door,
+    target: &Target,
 ) -> Result<Box<dyn Connection>, Failure> {
     match topic {
-        "rest" => Ok(rest::connect(door)),
-        "kafka" => Box::pin(kafka::connect(door)).await,
-        "pulsar" => Box::pin(pulsar::connect(door)).await,
-        "amqp" => Box::pin(amqp::connect(door)).await,
-        "rocketmq" => Box::pin(rocketmq::connect(door)).await,
-        "remoting" => Box::pin(remoting::connect(door)).await,
-        _ => Box::pin(native::connect(topic, door)).await,
+        "rest" => Ok(rest::connect(target)),
+        "kafka" => Box::pin(kafka::connect(target)).await,
+        "pulsar" => Box::pin(pulsar::connect(target)).await,
+        "amqp" => Box::pin(amqp::connect(target)).await,
+        "rocketmq" => Box::pin(rocketmq::connect(target)).await,
+        "remoting" => Box::pin(remoting::connect(target)).await,
+        _ => Box::pin(native::connect(topic, target)).await,
     }
 }
 

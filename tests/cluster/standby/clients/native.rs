@@ -7,10 +7,10 @@ use futures::{StreamExt, future::try_join_all};
 use geminga_client::{Client, Consumer, Message, MessageId, Producer, Received};
 use tokio::time::timeout;
 
-use super::{Connection, Door, Failure, HOLD, OUTPUTS, PIPELINE, POLL_MS, SUBSCRIPTION, text};
+use super::{Connection, Failure, HOLD, OUTPUTS, PIPELINE, POLL_MS, SUBSCRIPTION, Target, text};
 
 /// The SDK would wait for a standby to become writable.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SDK_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Native {
     topic: &'static str,
@@ -23,11 +23,12 @@ struct Native {
 
 pub(super) async fn connect(
     topic: &'static str,
-    door: &Door,
+    target: &Target,
 ) -> Result<Box<dyn Connection>, Failure> {
-    let builder = Client::builder().server(format!("http://{}", door.address)).token(&door.token);
-    let client = builder.open_timeout(PATIENCE).build().await?;
-    let producer = client.producer(topic).message_timeout(PATIENCE).build().await?;
+    let builder =
+        Client::builder().server(format!("http://{}", target.address)).token(&target.token);
+    let client = builder.open_timeout(SDK_TIMEOUT).build().await?;
+    let producer = client.producer(topic).message_timeout(SDK_TIMEOUT).build().await?;
     Ok(Box::new(Native { topic, client, producer, consumer: None, held: Vec::new() }))
 }
 
@@ -53,7 +54,7 @@ impl Connection for Native {
     }
 
     async fn subscribe(&mut self) -> Result<(), Failure> {
-        self.producer = self.client.producer(OUTPUTS).message_timeout(PATIENCE).build().await?;
+        self.producer = self.client.producer(OUTPUTS).message_timeout(SDK_TIMEOUT).build().await?;
         self.consumer = Some(self.client.consumer(self.topic, SUBSCRIPTION).build().await?);
         Ok(())
     }

@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::net::TcpStream;
 
 use self::client::{JAVA, Metadata, Wire, consumer, producer};
-use super::{Connection, Door, Failure, HOLD, at, text};
+use super::{Connection, Failure, HOLD, Target, at, text};
 
 const TOPIC: &str = "persistent://public/default/pulsar";
 
@@ -35,9 +35,9 @@ struct Pulsar {
     held: Vec<pb::MessageId>,
 }
 
-pub(super) async fn connect(door: &Door) -> Result<Box<dyn Connection>, Failure> {
-    let socket = TcpStream::connect(&door.pulsar).await?;
-    let mut wire = Wire::connect_on(socket, JAVA, Some(&door.token)).await?;
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Failure> {
+    let socket = TcpStream::connect(&target.pulsar).await?;
+    let mut wire = Wire::connect_on(socket, JAVA, Some(&target.token)).await?;
     let partition = look_up(&mut wire).await?;
     let producer_name = wire.open(&producer(0, &partition)).await?.name;
     let metadata = Metadata { producer_name, ..Metadata::default() };

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::net::TcpStream;
 
 use self::client::Remote;
-use super::{Connection, Door, Failure, at, text};
+use super::{Connection, Failure, Target, at, text};
 
 const TOPIC: &str = "remoting";
 const GROUP: &str = "pushed";
@@ -30,14 +30,14 @@ struct Remoting {
     position: u64,
 }
 
-pub(super) async fn connect(door: &Door) -> Result<Box<dyn Connection>, Failure> {
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Failure> {
     let tls = ClientTls::new(ClientFiles {
-        trust: Trust::File(door.ca_file.clone().into()),
+        trust: Trust::File(target.ca_file.clone().into()),
         identity: None,
     })?;
-    let socket = TcpStream::connect(&door.remoting).await?;
+    let socket = TcpStream::connect(&target.remoting).await?;
     let mut remote = Remote::over(tls.connect(socket, "localhost", None).await?);
-    remote.token = Some(door.token.clone());
+    remote.token = Some(target.token.clone());
     Ok(Box::new(Remoting { remote, position: 0 }))
 }
 

@@ -4,28 +4,29 @@ use async_trait::async_trait;
 use geminga_client::MessageId;
 use serde_json::{Value, json};
 
-use super::{Connection, Door, Failure, HOLD, POLL_MS, SUBSCRIPTION, at};
+use super::{Connection, Failure, HOLD, POLL_MS, SUBSCRIPTION, Target, at};
 use crate::standby::regions::{NAMESPACE, http};
 
 const TOPIC: &str = "topics/public/default/rest";
 
 struct Rest {
-    door: Door,
+    target: Target,
     held: Vec<Value>,
 }
 
-pub(super) fn connect(door: &Door) -> Box<dyn Connection> {
-    Box::new(Rest { door: door.clone(), held: Vec::new() })
+pub(super) fn connect(target: &Target) -> Box<dyn Connection> {
+    Box::new(Rest { target: target.clone(), held: Vec::new() })
 }
 
 impl Rest {
     async fn post(&self, path: &str, body: Option<Value>) -> Result<Value, Failure> {
         let headers = format!(
             "content-type: application/json\r\nauthorization: Bearer {}\r\n",
-            self.door.token
+            self.target.token
         );
         let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let answer = http(&self.door.address, &format!("POST /v1/{path}"), &headers, &body).await?;
+        let answer =
+            http(&self.target.address, &format!("POST /v1/{path}"), &headers, &body).await?;
         let (head, body) = answer.split_once("\r\n\r\n").ok_or("closed")?;
         if !head.starts_with("HTTP/1.1 2") {
             return Err(Failure(format!("{path}: {body}")));

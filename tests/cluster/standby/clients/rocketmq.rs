@@ -9,7 +9,7 @@ use geminga_client::MessageId;
 use geminga_rocketmq::pb::{self, Code, Time, receive_response::Content};
 
 use self::client::{Mq, message, named, simple, system};
-use super::{Connection, Door, Failure, HOLD, POLL_MS, SUBSCRIPTION, at, text};
+use super::{Connection, Failure, HOLD, POLL_MS, SUBSCRIPTION, Target, at, text};
 
 const TOPIC: &str = "rocketmq";
 
@@ -18,8 +18,8 @@ struct RocketMq {
     held: Vec<pb::Ack>,
 }
 
-pub(super) async fn connect(door: &Door) -> Result<Box<dyn Connection>, Failure> {
-    let client = Mq::at(format!("http://{}", door.address), Some(&door.token)).await;
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Failure> {
+    let client = Mq::at(format!("http://{}", target.address), Some(&target.token)).await;
     Ok(Box::new(RocketMq { client: client.ok_or("no connection")?, held: Vec::new() }))
 }
 
