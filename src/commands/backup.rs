@@ -418,6 +418,7 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
         "ledgers_moved_meanwhile": report.moved,
         "ledgers_of_nobody": report.nameless,
         "topics_after_backup": report.topics_made,
+        "namespaces_on_standby": report.namespaces_on_standby,
         "subscriptions_lost": subscriptions_lost,
         "subscriptions_rewound": report.subscriptions_rewound,
         "transactions_kept": report.transactions_kept,
@@ -441,6 +442,11 @@ fn show(report: &Report, global: &Global) -> Result<(), Failure> {
     if !subscriptions_lost.is_empty() {
         output::note(
             "subscriptions that are newer than the backup are gone: create them again before you confirm, or their messages may be trimmed",
+        );
+    }
+    if !report.namespaces_on_standby.is_empty() {
+        output::note(
+            "mirrored namespaces are on standby: run geminga mirror failback if the other cluster is writable, or else geminga mirror promote --force",
         );
     }
     if report.problems.is_empty() {

@@ -10,6 +10,7 @@
 //! ```
 //! Each step may be repeated, also by another process.
 
+mod pairings;
 mod topics;
 mod transactions;
 
@@ -93,6 +94,8 @@ pub struct Report {
     pub salvaged: Salvaged,
     /// Topics that are newer than the backup. Their subscriptions are gone.
     pub topics_made: Vec<String>,
+    /// Namespaces that are mirrored with another cluster. They are on standby.
+    pub namespaces_on_standby: Vec<String>,
     /// Ledgers that moved to other bookies after the backup.
     pub moved: u64,
     /// Ledgers with entries that could not be assigned to a segment: their first entry is missing, was written by a node below
@@ -302,6 +305,7 @@ pub async fn finish(parts: SalvageParts) -> Result<Report, RestoreError> {
     report.topics_made =
         make_topics(&store, |topic| salvage.is_new_topic(topic), &unlisted).await?;
     unmark_open_topics(&store).await?;
+    report.namespaces_on_standby = pairings::stand_by(&store, generation.into()).await?;
     report.moved = salvage.follow_moved().await?;
     let lists = read_all(&store, &keys::segment_lists()).await?.1;
     let segments = lists.iter().filter_map(|item| match keys::parse(&item.key) {

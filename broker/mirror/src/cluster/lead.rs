@@ -169,7 +169,9 @@ async fn watch_standby(mirror: &Mirror, standing: &Standing) -> Result<(), Refus
         ));
     }
     let source_generation = Some(theirs.generation);
+    // A restored cluster may yet be promoted, and a fail-back here must then see its new generation.
     if theirs.pairing.is_standby
+        && !theirs.pairing.needs_fail_back
         && (course.source_generation != source_generation || !course.diverged.is_empty())
     {
         let course = MirrorCourse { source_generation, diverged: String::new(), ..course.clone() };

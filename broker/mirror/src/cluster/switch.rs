@@ -117,7 +117,9 @@ async fn begin(
     }
     if own.needs_fail_back || standing.wish() == Wish::FailBack || theirs.pairing.terms != own.terms
     {
-        return Err(not_ready("the other cluster was promoted by force: fail back here first"));
+        return Err(not_ready(
+            "the other cluster was promoted by force, or this one restored: fail back here first",
+        ));
     }
     mirror.check_level(theirs.feature_level)?;
     let ballot = mirror.side().ballot_above(own.ballot.max(theirs.pairing.ballot));

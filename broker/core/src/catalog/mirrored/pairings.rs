@@ -176,8 +176,9 @@ impl Catalog {
                 edit(&mut pairing)?;
                 pairing.is_standby |= is_target;
                 let has_turned = pairing.is_standby != before.is_standby;
-                pairing.phase =
-                    before.phase + u64::from(has_turned || pairing.terms != before.terms);
+                let has_failed_back = before.needs_fail_back && !pairing.needs_fail_back;
+                pairing.phase = before.phase
+                    + u64::from(has_turned || has_failed_back || pairing.terms != before.terms);
                 if has_turned && !pairing.is_standby {
                     pairing.writable_since_ms = self.now_ms();
                 }

@@ -83,7 +83,8 @@ fn check_promoted(own: &Pairing, theirs: &Theirs) -> Result<(), Refusal> {
             "the other cluster is no longer paired: this one keeps its messages, and can be promoted by force",
         ));
     }
-    if own.terms.starts_with(&theirs.pairing.terms) {
+    let is_restored = own.needs_fail_back && own.terms == theirs.pairing.terms;
+    if own.terms.starts_with(&theirs.pairing.terms) && !is_restored {
         return Err(not_ready(
             "the other cluster has no forced promotion that this one lacks: fail back at the old source, or switch at the standby",
         ));
@@ -207,7 +208,7 @@ async fn follow(mirror: &Mirror, fence: &CopyFence, one: &TopicPlan) -> Result<(
     Ok(())
 }
 
-/// The new terms begin a phase, which ends the steps of any earlier leader. Rounds then replace the catalog and the cursors.
+/// It begins a phase, which ends the steps of any earlier leader. Rounds then replace the catalog and the cursors.
 #[boxed]
 async fn finish(mirror: &Mirror, standing: &Standing, theirs: &Theirs) -> Result<(), Refusal> {
     let edit = |pairing: &mut Pairing| {
