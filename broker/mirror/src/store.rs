@@ -24,6 +24,7 @@ use prost::Message;
 const FORMAT: u32 = 1;
 pub(crate) const DEFINITION: &str = "definition";
 pub(crate) const COURSE: &str = "course";
+pub(crate) const FAILURE: &str = "failure";
 /// These precede a name.
 pub(crate) const TOPIC: &str = "topic.";
 pub(crate) const GROUP: &str = "group.";
@@ -52,6 +53,17 @@ pub(crate) struct StoredMirror {
 }
 
 impl StoredMirror {
+    /// The error of an owner here that holds up the rounds.
+    pub(crate) fn lasting_failure(&self) -> Option<&MirrorFailure> {
+        let failure = &self.failure;
+        let is_awaited = self
+            .round
+            .behind
+            .iter()
+            .any(|it| (it.topic, it.segment) == (failure.topic, failure.segment));
+        (is_awaited && !failure.error.is_empty()).then_some(failure)
+    }
+
     /// Whether its source is a Geminga cluster.
     pub(crate) fn is_of_cluster(&self) -> bool {
         matches!(self.definition.spec, Some(MirrorSpec { source: Some(Source::Geminga(_)), .. }))

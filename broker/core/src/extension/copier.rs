@@ -18,7 +18,7 @@ use crate::{
     catalog::promoted,
     context::SharedContext,
     errors::Refusal,
-    limits::{Pool, Share},
+    limits::{ByteCharge, Pool, Share},
     ownership::Segment,
     publish::inflate_elsewhere,
     session::Call,
@@ -79,6 +79,19 @@ impl CoreAccess {
     pub fn reserve_copy_bytes(&self, bytes: u64) -> BoxFuture<'static, Share> {
         let tenant = self.0.shared.shares.of_protocol("mirror");
         Box::pin(async move { tenant.take(Pool::PublishBytes, bytes).await })
+    }
+
+    /// The same for memory that is held while other responses are awaited. It has its own tenant, so it never keeps those out.
+    #[must_use]
+    pub fn reserve_round_bytes(&self, bytes: u64) -> BoxFuture<'static, Share> {
+        let tenant = self.0.shared.shares.of_protocol("mirror-rounds");
+        Box::pin(async move { tenant.take(Pool::PublishBytes, bytes).await })
+    }
+
+    /// A charge of no bytes yet, for a source's catalog. Its reader may hold a reservation, and so must not wait.
+    #[must_use]
+    pub fn charge_catalog(&self) -> ByteCharge {
+        self.0.shared.shares.of_protocol("mirror-rounds").charge_bytes(Pool::ReceivedBytes, 0)
     }
 }
 

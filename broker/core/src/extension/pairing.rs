@@ -1,6 +1,6 @@
 //! The pairings and the catalog of namespaces that are mirrored between two clusters (SB1, SB6).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use geminga_metadata::{
     Key, Txn,
@@ -106,10 +106,6 @@ impl CoreAccess {
         self.0.shared.metadata_cache.schema_log(namespace)
     }
 
-    pub fn namespace_of(&self, topic: TopicId) -> Call<'_, Option<NamespaceName>> {
-        self.0.shared.catalog.namespace_of(topic)
-    }
-
     /// A page of the namespaces' catalog. All pages are of one revision.
     ///
     /// # Errors
@@ -131,8 +127,8 @@ impl CoreAccess {
         Ok(page)
     }
 
-    /// Makes the standby's catalog equal to all pages of an export, and deletes the topics that this lacks. `ends` are durable ends of
-    /// copies. The import is complete once it [awaits](Imported::awaits) nothing.
+    /// Makes the standby's catalog equal to all pages of an export. `ends` are durable ends of copies, and `deletable` keys that an
+    /// earlier import has [kept](Imported::kept). The import is complete once it [awaits](Imported::awaits) and keeps nothing.
     ///
     /// # Errors
     /// MIRROR_NOT_READY if the fence fails, or with the fact `diverged` if no repetition helps; TENANT_LIMIT.
@@ -142,11 +138,12 @@ impl CoreAccess {
         fence: &CopyFence,
         items: &[Item],
         ends: &BTreeMap<SegmentId, u64>,
+        deletable: &BTreeSet<Key>,
     ) -> Result<Imported, Refusal> {
         let shared = &self.0.shared;
         let (mut source, mut deleted) = (Contents::of_source(&fence.namespaces, items)?, 0);
         let mut plan = loop {
-            let (gone, plan) = shared.catalog.plan_import(fence, &source, ends).await?;
+            let (gone, plan) = shared.catalog.plan_import(fence, &source, ends, deletable).await?;
             if gone.is_empty() {
                 break plan;
             }
@@ -164,9 +161,12 @@ impl CoreAccess {
         }
         drop(reserved);
         let extension = shared.extension()?;
-        for name in &fence.namespaces {
-            let wanted = source.topologies.remove(name).unwrap_or_default();
-            plan.imported.changes += extension.copy_namespace(fence, name, wanted).await?;
+        // A queue is deleted in the same import as its topic.
+        if plan.imported.kept.is_empty() || !deletable.is_empty() {
+            for name in &fence.namespaces {
+                let wanted = source.topologies.remove(name).unwrap_or_default();
+                plan.imported.changes += extension.copy_namespace(fence, name, wanted).await?;
+            }
         }
         plan.imported.changes += deleted;
         tracing::debug!(changes = plan.imported.changes, deleted, "copied the catalog of a mirror");

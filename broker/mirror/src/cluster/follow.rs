@@ -7,10 +7,11 @@ use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use geminga_core::Refusal;
+use geminga_metadata::{Compare, Txn, keys};
 use geminga_proto::{
     ids::{Offset, SegmentId},
     internal::v1::{FollowPosition, FollowRequest, FollowedEntries, followed_entries::Entry},
-    storage::v1::{EntryHeader, mirror_course::Missed},
+    storage::v1::{EntryHeader, MirrorFailure, mirror_course::Missed, mirror_value::Part},
 };
 use geminga_records::StoredBatch;
 use geminga_runtime::{backoff::Backoff, boxed, watch};
@@ -107,8 +108,8 @@ struct Followed {
 }
 
 impl Followed {
-    fn at(position: Option<FollowPosition>) -> Self {
-        Self { position, retry_at: Instant::now(), pauses: Backoff::from_millis(20, 2_000) }
+    fn unknown() -> Self {
+        Self { position: None, retry_at: Instant::now(), pauses: Backoff::from_millis(20, 2_000) }
     }
 }
 
@@ -163,8 +164,7 @@ impl Lane {
             if has_changed {
                 let mut before = take(&mut self.segments);
                 for id in self.assignments.borrow_and_update().iter() {
-                    self.segments
-                        .insert(*id, before.remove(id).unwrap_or_else(|| Followed::at(None)));
+                    self.segments.insert(*id, before.remove(id).unwrap_or_else(Followed::unknown));
                 }
             }
             self.find_positions().await;
@@ -193,6 +193,30 @@ impl Lane {
             tracing::warn!(mirror = mirror.name, segment, %error, "copying was interrupted");
             self.logged.clone_from(&error.message);
         }
+        if let Some(failure) = self.failure_to_show(id, error) {
+            store_failure(mirror, failure).await;
+        }
+    }
+
+    /// The status shows one error, of a segment that a round has long waited for. Without `id` the whole lane has failed.
+    fn failure_to_show(&self, id: Option<SegmentId>, error: &Refusal) -> Option<MirrorFailure> {
+        let all = self.mirror.cache.borrow();
+        let stored = all.get(&self.mirror.name)?;
+        let shown = stored.lasting_failure().map(|it| segment_id(it.topic, it.segment));
+        let mut awaited = stored.round.behind.iter().map(|it| segment_id(it.topic, it.segment));
+        let id = awaited.find(|one| {
+            [id, shown].iter().flatten().all(|only| only == one) && self.segments.contains_key(one)
+        })?;
+        let error = format!("{}: {}", self.mirror.in_words(id), error.message);
+        let failure = MirrorFailure { topic: id.topic.0, segment: id.segment, error };
+        (failure != stored.failure).then_some(failure)
+    }
+
+    /// The segment of the stored error.
+    fn failed_segment(&self) -> Option<SegmentId> {
+        let all = self.mirror.cache.borrow();
+        let failure = &all.get(&self.mirror.name)?.failure;
+        (!failure.error.is_empty()).then(|| segment_id(failure.topic, failure.segment))
     }
 
     #[boxed]
@@ -255,12 +279,27 @@ impl Lane {
                 calls.push(advance(Arc::clone(&mirror), id, Some((asked, part))));
             }
         }
+        let failed = self.failed_segment();
         if calls.is_empty() {
+            if failed.and_then(|id| self.segments.get(&id)).is_some_and(|it| it.position.is_some())
+            {
+                store_failure(&mirror, MirrorFailure::default()).await;
+            }
             sleep_until(began + RETRY_AFTER).await;
         }
         for (id, outcome) in all_of(calls).await {
             match outcome {
-                Ok(reached) => self.segments.extend([(id, Followed::at(Some(reached)))]),
+                Ok(reached) => {
+                    let Some(followed) = self.segments.get_mut(&id) else { continue };
+                    // An answer that only finds the last batch ends no series of errors.
+                    let from = reached.from;
+                    if followed.position.replace(reached).is_some_and(|it| it.from < from) {
+                        followed.pauses.reset();
+                        if failed == Some(id) {
+                            store_failure(&mirror, MirrorFailure::default()).await;
+                        }
+                    }
+                }
                 Err(error) => self.fail(Some(id), &error).await,
             }
         }
@@ -281,6 +320,23 @@ impl Lane {
         }
         Ok(())
     }
+}
+
+/// If the write fails, the next error or copy repeats it.
+#[boxed]
+async fn store_failure(mirror: &Mirror, failure: MirrorFailure) {
+    let revision = mirror
+        .cache
+        .borrow()
+        .get(&mirror.name)
+        .filter(|it| !it.definition.deleting)
+        .map(|it| it.revision);
+    let Some(revision) = revision else { return };
+    let key = |part: &str| keys::mirror_part(&mirror.name, part);
+    let txn = Txn::new()
+        .when(Compare::ModRevision(key(store::DEFINITION), revision))
+        .then(store::change(key(store::FAILURE), Some(Part::Failure(failure))));
+    drop(mirror.access.commit(&txn).await);
 }
 
 async fn all_of<F: Future>(calls: Vec<F>) -> Vec<F::Output> {

@@ -1,9 +1,9 @@
 //! One revision of a mirror at this broker: its calls to the other cluster, and its records here.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_core::{Refusal, extension::CoreAccess};
+use geminga_core::{ByteCharge, Refusal, extension::CoreAccess};
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
     admin::v1::GemingaSource,
@@ -31,6 +31,7 @@ use super::{
 use crate::{
     DIVERGED,
     context::{Context, credentials_of},
+    in_turns,
     metrics::MirrorMetrics,
     spec,
     store::{self, StoredMirror, StoredMirrors},
@@ -40,6 +41,8 @@ use crate::{
 pub(crate) const ATTEMPTS: usize = 8;
 pub(crate) const STATES_AT_ONCE: usize = 1_024;
 pub(crate) const UNPAIRED: &str = "its namespaces are no longer paired with the other cluster: create the mirror there again, or delete this one";
+/// An import holds each item as it came, decoded, and as it is stored here.
+const ITEM_COPIES: u64 = 3;
 const HOLD_MS: u64 = 86_400_000;
 const ROUND_MS: u32 = 5_000;
 
@@ -87,6 +90,21 @@ pub(crate) struct Theirs {
     pub waiting_for: String,
 }
 
+/// All pages of a catalog, and the memory for their import.
+#[derive(Default)]
+pub(crate) struct Items {
+    all: Vec<Item>,
+    memory: ByteCharge,
+}
+
+impl Deref for Items {
+    type Target = [Item];
+
+    fn deref(&self) -> &[Item] {
+        &self.all
+    }
+}
+
 pub(crate) type EditPairing<'a> = dyn Fn(&mut Pairing) -> Result<(), Refusal> + Sync + 'a;
 
 pub(crate) fn diverged(why: String) -> Refusal {
@@ -99,6 +117,15 @@ fn malformed() -> Refusal {
 
 pub(crate) fn wanted(id: SegmentId) -> Wanted {
     Wanted { topic: id.topic.0, segment: id.segment, version: Bytes::new() }
+}
+
+impl History {
+    pub(crate) fn check_generation(self, theirs: u32) -> Result<(), Refusal> {
+        if theirs == self.generation {
+            return Ok(());
+        }
+        Err(diverged("the source was restored from a backup".to_owned()))
+    }
 }
 
 impl Standing {
@@ -244,9 +271,7 @@ impl Mirror {
             )));
         }
         if let Some(history) = history {
-            if reply.generation != history.generation {
-                return Err(diverged("the source was restored from a backup".to_owned()));
-            }
+            history.check_generation(reply.generation)?;
             if reply.last_term != history.last_term {
                 return Err(not_ready(
                     "the other cluster was promoted by force, or is no longer paired",
@@ -298,13 +323,23 @@ impl Mirror {
         access: bool,
         known: Bytes,
         history: Option<History>,
-    ) -> Result<Option<(Bytes, Vec<Item>)>, Refusal> {
-        let (mut items, mut next) = (Vec::new(), Bytes::new());
+    ) -> Result<Option<(Bytes, Items)>, Refusal> {
+        let mut items = Items { all: Vec::new(), memory: self.access.charge_catalog() };
+        let mut next = Bytes::new();
         loop {
             let request = CatalogRequest { access, next, version: known.clone() };
             let reply = self.ask(Verb::Catalog(request), history).await?;
             let Some(Answer::Catalog(page)) = reply.answer else { return Err(malformed()) };
-            items.extend(page.items);
+            let sizes =
+                page.items.iter().map(|it| size_of::<Item>() + it.key.len() + it.value.len());
+            let bytes = items.memory.bytes() + ITEM_COPIES * sizes.sum::<usize>() as u64;
+            if bytes > self.access.config().limits.metadata_bytes_max {
+                return Err(not_ready(
+                    "the source's catalog is too large for this broker: raise memory.limit_bytes",
+                ));
+            }
+            items.memory.resize(bytes);
+            items.all.extend(page.items);
             if page.is_unchanged || page.next.is_empty() {
                 return Ok((!page.is_unchanged).then_some((page.version, items)));
             }
@@ -349,6 +384,22 @@ impl Mirror {
     /// The ends and roles at the other cluster, in order.
     #[boxed]
     pub(crate) async fn their_ends(
+        &self,
+        ids: &[SegmentId],
+        history: Option<History>,
+    ) -> Result<Vec<SegmentState>, Refusal> {
+        let (mut calls, mut all) = (Vec::new(), Vec::new());
+        for some in ids.chunks(STATES_AT_ONCE) {
+            calls.push(self.some_ends(some, history));
+        }
+        for found in in_turns(calls).await {
+            all.extend(found?);
+        }
+        Ok(all)
+    }
+
+    #[boxed]
+    async fn some_ends(
         &self,
         ids: &[SegmentId],
         history: Option<History>,

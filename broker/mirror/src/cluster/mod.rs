@@ -1,4 +1,4 @@
-//! Keeps whole namespaces on standby for another Geminga cluster (SB1 to SB10).
+//! Keeps whole namespaces on standby for another Geminga cluster (SB1 to SB13).
 //!
 //! ```text
 //! the standby                                                          the source

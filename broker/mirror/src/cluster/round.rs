@@ -1,11 +1,16 @@
 //! Copies the catalog and the segments' states, so that no cursor is ahead of the messages that it stands for (SB5, SB6).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use geminga_core::{Refusal, extension::CopyFence};
 use geminga_metadata::{
-    Txn,
+    Key, Txn,
     keys::{self, MIRROR_ROUND},
 };
 use geminga_proto::{
@@ -33,6 +38,10 @@ use crate::store;
 
 /// A fact of a refusal: the copy has all but open transactions, which the switch is about to drain.
 pub(crate) const ONLY_TRANSACTIONS: &str = "only_transactions";
+/// While no copy moves, the source is asked this often whether it still has the awaited topics.
+const DELETIONS_EVERY: Duration = Duration::from_millis(250);
+/// The waits for all ends before one step. There is a limit, since a source may delete an uncopied topic during each.
+const PASSES_MAX: usize = 3;
 const REVIEW_AFTER: Duration = Duration::from_secs(1);
 /// A round whose copies stand still for so long fails, and frees its memory.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -47,6 +56,8 @@ struct Known {
     number: u64,
     history: Option<History>,
     catalog: Bytes,
+    /// The deletions that the last import has left out.
+    kept: BTreeSet<Key>,
     /// Every segment, with the phase of its namespace.
     segments: BTreeMap<SegmentId, u64>,
     versions: BTreeMap<SegmentId, Bytes>,
@@ -62,7 +73,7 @@ pub(crate) struct Leader {
     pub standing: Standing,
     /// It is stored after each step.
     pub report: MirrorRound,
-    /// The time that this round has waited for entries.
+    /// This round's longest wait for entries.
     pub waited: Duration,
     known: Known,
 }
@@ -142,6 +153,9 @@ impl Leader {
                 "the source has deleted a namespace, or has given this standby up".to_owned(),
             ));
         }
+        if let Some(history) = standing.history() {
+            history.check_generation(theirs.generation)?;
+        }
         if theirs.pairing.terms != standing.pairing.terms {
             return Err(not_ready(
                 "only one of the clusters knows the last forced promotion: fail back at the other",
@@ -158,11 +172,7 @@ impl Leader {
             let course = MirrorCourse {
                 follows_in: standing.phase_sum(),
                 follows_since_ms: mirror.now_ms(),
-                source_generation: standing
-                    .stored
-                    .course
-                    .source_generation
-                    .or(Some(theirs.generation)),
+                source_generation: Some(theirs.generation),
                 missed: Vec::new(),
                 ..standing.stored.course.clone()
             };
@@ -182,22 +192,22 @@ impl Leader {
         while done < ids.len() {
             let (states, bytes) = self.fetch_states(&ids[done..], history).await?;
             done += states.len();
+            let _memory = self.mirror.access.reserve_round_bytes(bytes).await;
             if bytes == 0 {
-                self.reach(ends_of(&states), history).await?;
-                self.store_states(states).await?;
-                continue;
+                self.reach(&states, history).await?;
+            } else {
+                // An ack may stand for a message in any topic, also in one that is newer than the catalog here.
+                for _ in 0..PASSES_MAX {
+                    self.copy_catalog(history).await?;
+                    if self.reach_all(history).await? {
+                        break;
+                    }
+                }
             }
-            let _memory = self
-                .mirror
-                .access
-                .reserve_copy_bytes(bytes.min(self.mirror.held_bytes_max()))
-                .await;
-            // An ack may stand for a message in any topic, also in one that is newer than the catalog here.
-            self.copy_catalog(history).await?;
-            let all = Vec::from_iter(self.known.segments.keys().copied());
-            let ends = ends_of(&self.mirror.their_ends(&all, Some(history)).await?);
-            self.reach(ends, history).await?;
-            self.store_states(states).await?;
+            // After an error the next round continues with the rest.
+            for some in states.chunks(STATES_AT_ONCE) {
+                self.store_states(some.to_vec()).await?;
+            }
         }
         self.report.complete_at_ms = began_at_ms;
         self.report.waiting_for.clear();
@@ -248,10 +258,26 @@ impl Leader {
         Ok(())
     }
 
+    /// A deletion stands for the acks of all its messages, so it waits like them.
     #[boxed]
     async fn copy_catalog(&mut self, history: History) -> Result<(), Refusal> {
+        self.import_with_children(&BTreeSet::new(), history).await?;
+        let deletable = take(&mut self.known.kept);
+        if !deletable.is_empty() {
+            self.reach_all(history).await?;
+            self.import_with_children(&deletable, history).await?;
+        }
+        Ok(())
+    }
+
+    #[boxed]
+    async fn import_with_children(
+        &mut self,
+        deletable: &BTreeSet<Key>,
+        history: History,
+    ) -> Result<(), Refusal> {
         loop {
-            let parents = self.import(history).await?;
+            let parents = self.import(deletable, history).await?;
             if parents.is_empty() {
                 return Ok(());
             }
@@ -261,7 +287,11 @@ impl Leader {
 
     /// Applies the source's catalog, except for children. Returns the ends that their parents must reach first (SB4).
     #[boxed]
-    async fn import(&mut self, history: History) -> Result<Ends, Refusal> {
+    async fn import(
+        &mut self,
+        deletable: &BTreeSet<Key>,
+        history: History,
+    ) -> Result<Ends, Refusal> {
         let (fence, mirror) = (self.fence(), &self.mirror);
         let known = &mut self.known;
         let Some((version, items)) =
@@ -270,7 +300,7 @@ impl Leader {
             return Ok(Ends::new());
         };
         known.catalog = Bytes::new();
-        let imported = mirror.access.import_catalog(&fence, &items, &known.ends).await?;
+        let imported = mirror.access.import_catalog(&fence, &items, &known.ends, deletable).await?;
         let mut segments = BTreeMap::new();
         for (namespace, phase) in fence.namespaces.iter().zip(&fence.phases) {
             for topic in imported.topics.iter().filter(|topic| topic.name.namespace() == namespace)
@@ -283,22 +313,34 @@ impl Leader {
         known.segments = segments;
         self.report.topics =
             imported.topics.iter().filter(|topic| is_visible(topic)).count() as u32;
-        if imported.awaits.is_empty() {
+        known.kept = imported.kept;
+        if imported.awaits.is_empty() && known.kept.is_empty() {
             known.catalog = Bytes::copy_from_slice(&version);
         }
         Ok(imported.awaits.into_iter().collect())
     }
 
-    /// Waits for the source's ends, which were read after the known ones.
+    /// As [`Self::reach`], for the present ends of all segments.
     #[boxed]
-    async fn reach(&mut self, ends: Ends, history: History) -> Result<(), Refusal> {
+    async fn reach_all(&mut self, history: History) -> Result<bool, Refusal> {
+        let all = Vec::from_iter(self.known.segments.keys().copied());
+        let states = self.mirror.their_ends(&all, Some(history)).await?;
+        self.reach(&states, history).await
+    }
+
+    /// Waits for the source's ends, which were read after the known ones. False if a topic was deleted first: its consumers' outputs
+    /// may lie beyond the other ends.
+    #[boxed]
+    async fn reach(&mut self, states: &[SegmentState], history: History) -> Result<bool, Refusal> {
+        let ends = ends_of(states);
+        let all_exist = ends.len() == states.len();
         for (id, end) in &ends {
             if self.end_of(*id) > *end {
                 let segment = self.mirror.in_words(*id);
                 return Err(not_ready(format!("{segment} ends earlier at the source than here")));
             }
         }
-        self.await_copies(ends, history).await
+        Ok(self.await_copies(ends, history).await? && all_exist)
     }
 
     fn end_of(&self, id: SegmentId) -> u64 {
@@ -315,13 +357,26 @@ impl Leader {
         self.report.behind = listed.take(BEHIND_MAX).collect();
     }
 
+    /// False if a topic was deleted first.
     #[boxed]
-    async fn await_copies(&mut self, ends: Ends, history: History) -> Result<(), Refusal> {
-        let (mut behind, mut pauses) = (ends, Backoff::from_millis(2, 100));
-        let (mut moved_at, mut review_at) = (Instant::now(), Instant::now() + REVIEW_AFTER);
+    async fn await_copies(&mut self, ends: Ends, history: History) -> Result<bool, Refusal> {
+        let (mut behind, mut pauses, began) = (ends, Backoff::from_millis(2, 100), Instant::now());
+        let (mut moved_at, mut asked_at, mut review_at) = (began, began, began + REVIEW_AFTER);
+        let (mut waited, mut all_exist) = (Duration::ZERO, true);
         behind.retain(|id, end| self.known.ends.get(id).is_none_or(|known| *known < *end));
         loop {
+            let count = behind.len();
             behind.retain(|id, _| self.known.segments.contains_key(id));
+            if moved_at.max(asked_at).elapsed() > DELETIONS_EVERY {
+                let first = Vec::from_iter(behind.keys().copied().take(STATES_AT_ONCE));
+                for state in self.mirror.their_ends(&first, Some(history)).await? {
+                    if state.is_deleted {
+                        behind.remove(&segment_id(state.topic, state.segment));
+                    }
+                }
+                asked_at = Instant::now();
+            }
+            all_exist &= behind.len() == count;
             let ids = Vec::from_iter(behind.keys().copied());
             let found = self.mirror.access.segment_ends(&ids).await?;
             for (id, end) in ids.into_iter().zip(found) {
@@ -332,24 +387,30 @@ impl Leader {
             behind.retain(|id, end| self.end_of(*id) < *end);
             self.note_behind(&behind);
             if behind.is_empty() {
-                return Ok(());
+                self.waited = self.waited.max(waited);
+                return Ok(all_exist);
             }
             if review_at <= Instant::now() {
-                if self.review(&behind, moved_at, history).await? {
+                if moved_at.elapsed() < REVIEW_AFTER / 2 {
+                    self.report.waiting_for = "the copy to catch up".to_owned();
+                    self.report.error.clear();
+                } else if self.explain(&behind, moved_at, history).await? {
                     moved_at = Instant::now();
                 }
+                self.publish().await?;
+                // The entries may wait for a new registry, and new topics wait for no round.
+                self.import(&BTreeSet::new(), history).await?;
                 review_at = Instant::now() + self.mirror.round_pause().max(REVIEW_AFTER);
             }
             let pause = pauses.next_pause();
-            self.waited += pause;
+            waited += pause;
             sleep(pause).await;
         }
     }
 
-    /// Reports on a long wait, and returns whether it is only for open transactions. It also copies the catalog: an awaited topic may be
-    /// deleted, and the entries may wait for a new registry.
+    /// Reports why no copy moves, and returns whether they wait only for open transactions. It fetches an entry beyond the bandwidth.
     #[boxed]
-    async fn review(
+    async fn explain(
         &mut self,
         behind: &Ends,
         moved_at: Instant,
@@ -379,11 +440,9 @@ impl Leader {
             }
             Some(_) => format!("the copy of {segment}"),
         };
-        if offered.is_none() || moved_at.elapsed() < REVIEW_AFTER {
+        if offered.is_none() {
             self.report.error.clear();
         }
-        self.publish().await?;
-        self.import(history).await?;
         Ok(offered.is_none())
     }
 }

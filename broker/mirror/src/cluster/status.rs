@@ -59,7 +59,9 @@ pub(crate) fn waiting_for(standing: &Standing) -> String {
         Wish::Depose => "the old source to stand by",
         Wish::FailBack => "the fail-back",
     };
-    match (round.ballot == course.ballot, round.error.as_str(), round.waiting_for.as_str()) {
+    let failure = standing.stored.lasting_failure().filter(|_| standing.has_source());
+    let error = failure.map_or(&round.error, |failure| &failure.error);
+    match (round.ballot == course.ballot, error.as_str(), round.waiting_for.as_str()) {
         (false, ..) | (true, "", "") => step.to_owned(),
         (true, "", reported) => reported.to_owned(),
         (true, error, _) => format!("{step}: {error}"),
@@ -90,6 +92,9 @@ fn shown(
     let (pairing, has_yielded) = (&standing.pairing, has_yielded(side, standing));
     let blocking = round.problems.iter().find(|one| one.blocking && round.error.is_empty());
     shown.error = blocking.map_or_else(|| round.error.clone(), in_words);
+    if let Some(failure) = stored.lasting_failure().filter(|_| standing.has_source()) {
+        shown.error.clone_from(&failure.error);
+    }
     let state = match standing.wish() {
         Wish::FailBack => MirrorState::FailingBack,
         Wish::Depose => MirrorState::Forced,

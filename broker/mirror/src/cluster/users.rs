@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use geminga_core::Refusal;
-use geminga_proto::{admin::v1::MirrorProblem, internal::v1::catalog_page::Item};
+use geminga_proto::admin::v1::MirrorProblem;
 use geminga_runtime::boxed;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::mirror::{History, Mirror};
+use super::mirror::{History, Items, Mirror};
 use crate::{blocking, warning};
 
 #[derive(Default)]
 pub(crate) struct Users {
     /// The source's version and items. The lock keeps an older copy from following a newer one.
-    fetched: tokio::sync::Mutex<(Bytes, Vec<Item>)>,
+    fetched: tokio::sync::Mutex<(Bytes, Items)>,
     /// Those of the last copy.
     pub problems: Mutex<Vec<MirrorProblem>>,
 }

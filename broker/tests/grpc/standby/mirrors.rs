@@ -20,10 +20,10 @@ use tonic::Status;
 use super::*;
 use crate::{access::on, harness::refused, schemas::avro};
 
-const OUTPUT: &str = "public/dr/output";
+pub(super) const OUTPUT: &str = "public/dr/output";
 
 /// [`TOPIC`] has three messages, and [`OUTPUT`] none.
-async fn paired() -> Regions {
+pub(super) async fn paired() -> Regions {
     let regions = Regions::start().await;
     for topic in [TOPIC, OUTPUT] {
         regions.east.client().await.topic(topic, 1).await;
@@ -33,11 +33,11 @@ async fn paired() -> Regions {
     regions
 }
 
-async fn publish(cluster: &Cluster, messages: u32) {
+pub(super) async fn publish(cluster: &Cluster, messages: u32) {
     cluster.client().await.producer(TOPIC).await.publish(messages, "v").await;
 }
 
-async fn offsets(cluster: &Cluster, topic: &str) -> Vec<u64> {
+pub(super) async fn offsets(cluster: &Cluster, topic: &str) -> Vec<u64> {
     cluster.client().await.committed(topic, 0).await.0
 }
 
@@ -47,12 +47,12 @@ async fn pairing(cluster: &Cluster) -> Pairing {
     access.pairings(&names).await.expect("read").remove(0).unwrap_or_default()
 }
 
-async fn assert_refuses_producers(cluster: &Cluster) {
+pub(super) async fn assert_refuses_producers(cluster: &Cluster) {
     let open = OpenPublish { topic: TOPIC.into(), stream_number: 1, ..Default::default() };
     assert_eq!(refused(cluster.client().await.open_producer(open).await), Reason::Standby);
 }
 
-async fn acknowledge_the_second(cluster: &Cluster) {
+pub(super) async fn acknowledge_the_second(cluster: &Cluster) {
     let mut consumer = cluster.client().await.consumer(TOPIC, "s").await;
     assert_eq!(consumer.deliveries(3).await, [0, 1, 2]);
     let (ranges, handle) = (vec![OffsetRange { first: 1, last: 1 }], consumer.handle.clone());
@@ -62,7 +62,7 @@ async fn acknowledge_the_second(cluster: &Cluster) {
 }
 
 /// It holds back the copy of [`OUTPUT`], which gets one message in it and one after it.
-async fn open_transaction(cluster: &Cluster) -> String {
+pub(super) async fn open_transaction(cluster: &Cluster) -> String {
     let (client, namespace) = (cluster.client().await, NAMESPACE.into());
     let request = BeginTransactionRequest { namespace, timeout_ms: 600_000, ..Default::default() };
     let txn = client.transactions().begin(request).await.expect("begun").into_inner().txn;
@@ -71,12 +71,12 @@ async fn open_transaction(cluster: &Cluster) -> String {
     txn
 }
 
-async fn waits_for(cluster: &Cluster, words: &str) {
+pub(super) async fn waits_for(cluster: &Cluster, words: &str) {
     eventually(words, async || describe(cluster).await.waiting_for.contains(words)).await;
 }
 
 /// Returns whether it is done.
-async fn ask_switch(
+pub(super) async fn ask_switch(
     cluster: &Cluster,
     abort_transactions: bool,
     cancel: bool,
@@ -85,7 +85,7 @@ async fn ask_switch(
     Ok(mirrors(cluster).await.switch_mirror(request).await?.into_inner().done)
 }
 
-async fn delete(cluster: &Cluster, delete_standby_topics: bool) -> Result<(), Status> {
+pub(super) async fn delete(cluster: &Cluster, delete_standby_topics: bool) -> Result<(), Status> {
     let request = pb::DeleteMirrorRequest { name: "m".into(), delete_standby_topics };
     mirrors(cluster).await.delete_mirror(request).await.map(drop)
 }

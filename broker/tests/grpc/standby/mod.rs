@@ -4,6 +4,8 @@ mod catalog;
 mod failback;
 mod mirrors;
 mod owners;
+mod restored;
+mod rounds;
 mod states;
 
 use geminga_metadata::{MetadataStore, keys};

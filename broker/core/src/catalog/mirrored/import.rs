@@ -39,7 +39,10 @@ pub struct CopyFence {
 pub struct Imported {
     /// Segments are held back until the copies of these parents have reached these offsets (SB4).
     pub awaits: Vec<(SegmentId, u64)>,
-    /// As they are stored now, with hidden ones.
+    /// The keys of topics and subscriptions that the source has deleted, and that stay for now. A new topic of such a name
+    /// waits (SB5).
+    pub kept: BTreeSet<Key>,
+    /// As they are stored now, with hidden ones, and without the kept ones.
     pub topics: Vec<Topic>,
     /// The number of keys written, and of topics deleted.
     pub changes: usize,
@@ -79,6 +82,13 @@ impl ImportPlan {
         if !joined.changes.is_empty() {
             self.txns.push(joined);
         }
+    }
+
+    /// Whether the deletion of this key has to wait.
+    fn keeps(&mut self, key: &Key, deletable: &BTreeSet<Key>) -> bool {
+        let waits = !deletable.contains(key);
+        self.imported.kept.extend(waits.then(|| key.clone()));
+        waits
     }
 
     fn charge(&mut self, topic: &Topic, cost: MetadataCost) {
@@ -142,6 +152,7 @@ impl ImportPlan {
         topic: &Topic,
         source: &Contents,
         local: &Contents,
+        deletable: &BTreeSet<Key>,
     ) -> Result<(), Refusal> {
         let mut stored = local.subscriptions.get(&topic.id).cloned().unwrap_or_default();
         for (key, (value, _)) in source.subscriptions.get(&topic.id).into_iter().flatten() {
@@ -150,13 +161,17 @@ impl ImportPlan {
             if value.state() == State::Creating {
                 value.set_state(State::Ready);
             }
+            let is_deleted = value.state() == State::Deleting;
             let value = Bytes::from(value.encode_value());
             let (before, revision) = stored.remove(key).unzip();
             if before.is_none() {
                 let cursors = MetadataCost::of_cursors(topic.segments.len());
                 self.charge(topic, MetadataCost::of_subscriptions(1, value.len()).plus(cursors));
             }
-            if before.as_ref() != Some(&value) {
+            if before.as_ref() == Some(&value) {
+                continue;
+            }
+            if !is_deleted || !self.keeps(key, deletable) {
                 self.push(
                     Txn::new()
                         .when(as_read(key.clone(), revision))
@@ -165,6 +180,9 @@ impl ImportPlan {
             }
         }
         for (key, (_, revision)) in stored {
+            if self.keeps(&key, deletable) {
+                continue;
+            }
             self.push(
                 Txn::new().when(Compare::ModRevision(key.clone(), revision)).then(Op::Delete(key)),
             );
@@ -290,14 +308,19 @@ impl Catalog {
         fence: &CopyFence,
         source: &Contents,
         ends: &BTreeMap<SegmentId, u64>,
+        deletable: &BTreeSet<Key>,
     ) -> Result<(Vec<Topic>, ImportPlan), Refusal> {
         let local = self.contents_of(&fence.namespaces, true).await?;
         if let Some(clash) = self.clashing_id(source, &local).await? {
             return Err(diverged(clash));
         }
-        let mut gone = Vec::new();
+        let (mut plan, mut gone, mut taken) =
+            (ImportPlan::default(), Vec::new(), BTreeSet::<&TopicName>::new());
         for copy in local.topics.values() {
             match source.topics.get(&copy.id).filter(|_| !copy.deleting) {
+                // All entries wait for the next registry (SB4).
+                None if copy.deleting || copy.name.is_of_schemas() => gone.push(copy.clone()),
+                None if plan.keeps(&keys::topic(copy.id), deletable) => taken.extend([&copy.name]),
                 None => gone.push(copy.clone()),
                 Some(topic) if topic.continues(copy) => {}
                 Some(_) => {
@@ -309,7 +332,6 @@ impl Catalog {
             }
         }
         let stored = self.namespace_values(&fence.namespaces).await?;
-        let mut plan = ImportPlan::default();
         for (name, found) in fence.namespaces.iter().zip(stored) {
             let (before, revision) = found.ok_or_else(outdated)?;
             let pairing = before.pairing.as_ref().filter(|it| it.is_standby && !it.needs_fail_back);
@@ -332,10 +354,11 @@ impl Catalog {
                 .topics
                 .values()
                 .filter(|it| it.name.namespace() == name && !it.name.is_of_schemas())
+                .filter(|it| !taken.contains(&source.topics[&it.id.visible()].name))
             {
                 let txn = plan.topic(topic, &local, pairing, ends);
                 plan.push(txn);
-                plan.subscriptions(topic, source, &local)?;
+                plan.subscriptions(topic, source, &local, deletable)?;
             }
         }
         Ok((gone, plan))

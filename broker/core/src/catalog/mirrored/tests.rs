@@ -1,4 +1,7 @@
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use geminga_metadata::{Compare, ID_RANGE, Op, Txn, keys};
@@ -95,12 +98,16 @@ async fn copy(
 ) -> Result<Imported, Refusal> {
     let source = Contents::of_source(&names(), &export_from(from, Bytes::new()).await)?;
     let ends: BTreeMap<SegmentId, u64> = ends.iter().copied().collect();
-    let (gone, _) = to.plan_import(&fence(), &source, &ends).await?;
+    let (gone, first) = to.plan_import(&fence(), &source, &ends, &BTreeSet::new()).await?;
+    let is_deletion = |op: &Op| matches!(op, Op::Delete(_));
+    assert!(gone.is_empty() && !first.txns.iter().flat_map(|txn| &txn.changes).any(is_deletion));
+    let kept = first.imported.kept;
+    let (gone, _) = to.plan_import(&fence(), &source, &ends, &kept).await?;
     for topic in gone {
         to.mark_copy_deleting(&fence(), &topic).await?;
         to.remove_topic(&topic).await?;
     }
-    let (_, plan) = to.plan_import(&fence(), &source, &ends).await?;
+    let (_, plan) = to.plan_import(&fence(), &source, &ends, &kept).await?;
     for txn in plan.txns {
         to.write_copy(&fence(), txn).await?;
     }
