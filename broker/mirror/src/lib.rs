@@ -6,9 +6,9 @@
 //! The modules are listed from the lowest layer up.
 
 mod metrics;
-mod pace;
 mod spec;
 mod store;
+mod throttle;
 
 mod context;
 

@@ -22,7 +22,7 @@ use super::{
     mirror::{History, Mirror, diverged},
     not_ready, segment_id,
 };
-use crate::{DIVERGED, context::Changes, pace::Pace, store};
+use crate::{DIVERGED, context::Changes, store, throttle::Throttle};
 
 /// Each request names all segments of its lane, so more segments get more lanes.
 const SEGMENTS_PER_LANE: usize = 128;
@@ -45,13 +45,13 @@ pub(crate) fn position(id: SegmentId, from: u64) -> FollowPosition {
 }
 
 /// Also sets this broker's part of the bandwidth.
-fn by_lane(mirror: &Mirror, pace: &Pace) -> BTreeMap<u64, Vec<SegmentId>> {
+fn by_lane(mirror: &Mirror, throttle: &Throttle) -> BTreeMap<u64, Vec<SegmentId>> {
     let (access, names) = (&mirror.access, &mirror.namespaces);
     let mut ids: Vec<_> = names.iter().flat_map(|name| access.cached_segments_in(name)).collect();
     let registries: Vec<_> = names.iter().filter_map(|name| access.cached_registry(name)).collect();
     let all = ids.len();
     ids.retain(|id| access.is_placed_here(*id));
-    pace.share(mirror.bytes_per_second, ids.len(), all);
+    throttle.share(mirror.bytes_per_second, ids.len(), all);
     let count = (ids.len() / SEGMENTS_PER_LANE).next_power_of_two().clamp(LANES_MIN, LANES_MAX);
     let mut lanes = BTreeMap::<u64, Vec<SegmentId>>::new();
     for id in ids {
@@ -67,7 +67,7 @@ fn by_lane(mirror: &Mirror, pace: &Pace) -> BTreeMap<u64, Vec<SegmentId>> {
 /// Runs until it is dropped, which ends its tasks.
 #[boxed]
 pub(crate) async fn run(mirror: Arc<Mirror>) {
-    let (pace, mut followed) = (Arc::new(Pace::default()), None);
+    let (throttle, mut followed) = (Arc::new(Throttle::default()), None);
     let mut lanes = BTreeMap::<u64, watch::Sender<Vec<SegmentId>>>::new();
     let mut changes = Changes::new(&mirror.access, &mirror.cache);
     let mut pairings = mirror.access.cached_pairings().changes();
@@ -78,12 +78,12 @@ pub(crate) async fn run(mirror: Arc<Mirror>) {
             followed = history;
         }
         if let Some(history) = history {
-            let assigned = by_lane(&mirror, &pace);
+            let assigned = by_lane(&mirror, &throttle);
             lanes.retain(|number, lane| assigned.contains_key(number) && lane.receiver_count() > 0);
             for (number, ids) in assigned {
-                let pace = (number != REGISTRY_LANE).then(|| Arc::clone(&pace));
+                let throttle = (number != REGISTRY_LANE).then(|| Arc::clone(&throttle));
                 let lane =
-                    lanes.entry(number).or_insert_with(|| Lane::start(&mirror, history, pace));
+                    lanes.entry(number).or_insert_with(|| Lane::start(&mirror, history, throttle));
                 if *lane.borrow() != ids {
                     lane.send_replace(ids);
                 }
@@ -117,7 +117,7 @@ struct Lane {
     mirror: Arc<Mirror>,
     history: History,
     /// None for the registries.
-    pace: Option<Arc<Pace>>,
+    throttle: Option<Arc<Throttle>>,
     assignments: watch::Receiver<Vec<SegmentId>>,
     segments: BTreeMap<SegmentId, Followed>,
     /// The ends that the registries' copies are known to have reached.
@@ -133,14 +133,14 @@ impl Lane {
     fn start(
         mirror: &Arc<Mirror>,
         history: History,
-        pace: Option<Arc<Pace>>,
+        throttle: Option<Arc<Throttle>>,
     ) -> watch::Sender<Vec<SegmentId>> {
         let (sender, assignments) = watch::channel(Vec::new());
         let mut until_closed = assignments.clone();
         let mut lane = Self {
             mirror: Arc::clone(mirror),
             history,
-            pace,
+            throttle,
             assignments,
             segments: BTreeMap::new(),
             registries: BTreeMap::new(),
@@ -248,10 +248,10 @@ impl Lane {
             return Ok(());
         }
         let mut bytes_max = (take(&mut self.bytes) * 4).max(BYTES_MIN).min(mirror.held_bytes_max());
-        let _memory = match &self.pace {
-            Some(pace) => {
-                pace.wait().await;
-                bytes_max = bytes_max.min(pace.fetch_bytes());
+        let _memory = match &self.throttle {
+            Some(throttle) => {
+                throttle.wait().await;
+                bytes_max = bytes_max.min(throttle.fetch_bytes());
                 Some(mirror.access.reserve_copy_bytes(bytes_max).await)
             }
             None => None,
@@ -261,8 +261,8 @@ impl Lane {
         let began = Instant::now();
         let reply = mirror.follow(request, self.history).await?;
         self.bytes = reply.encoded_len() as u64;
-        if let Some(pace) = &self.pace {
-            pace.charge(self.bytes, began);
+        if let Some(throttle) = &self.throttle {
+            throttle.charge(self.bytes, began);
             for (topic, end) in BTreeMap::from_iter(reply.registry_ends) {
                 self.await_registry(topic, end).await?;
             }
@@ -394,17 +394,17 @@ fn messages_in(entry: &Entry) -> Option<u64> {
 
 #[boxed]
 async fn note_missed(mirror: &Mirror, id: SegmentId, offsets: u64) -> Result<(), Refusal> {
-    let (standing, topic, name) = (mirror.standing().await?, id.topic.0, mirror.in_words(id));
+    let (snapshot, topic, name) = (mirror.snapshot().await?, id.topic.0, mirror.in_words(id));
     tracing::warn!(
         mirror = mirror.name,
         segment = name,
         offsets,
         "the source has deleted offsets before they were copied"
     );
-    let mut course = standing.stored.course.clone();
+    let mut course = snapshot.stored.course.clone();
     if course.missed.len() >= MISSED_MAX || course.missed.iter().any(|one| one.topic == topic) {
         return Ok(());
     }
     course.missed.push(Missed { topic, name, offsets });
-    if mirror.steer(&standing, course, None).await? { Ok(()) } else { Err(store::conflict()) }
+    if mirror.steer(&snapshot, course, None).await? { Ok(()) } else { Err(store::conflict()) }
 }

@@ -12,7 +12,7 @@ use geminga_runtime::boxed;
 use tokio::time::timeout;
 
 use super::{
-    mirror::{ATTEMPTS, Mirror, Standing},
+    mirror::{ATTEMPTS, Mirror, Snapshot},
     not_ready,
     round::Leader,
     serve::align,
@@ -39,39 +39,39 @@ pub(crate) async fn promote(
         ));
     }
     for _ in 0..ATTEMPTS {
-        let standing = mirror.standing().await?;
-        let (pairing, course) = (&standing.pairing, &standing.stored.course);
+        let snapshot = mirror.snapshot().await?;
+        let (pairing, course) = (&snapshot.pairing, &snapshot.stored.course);
         if !pairing.is_standby {
             // A repeated call gets the report again.
             let is_forced = course.ballot == pairing.ballot && course.turned_at_ms == 0;
             return match pairing.terms.last().filter(|_| is_forced) {
-                Some(term) => report(mirror, &standing, Some(*term)).await,
+                Some(term) => report(mirror, &snapshot, Some(*term)).await,
                 None => Err(not_ready("this cluster is writable already: promote the standby")),
             };
         }
         if request.validate_only {
-            return report(mirror, &standing, None).await;
+            return report(mirror, &snapshot, None).await;
         }
         if !request.force {
             return Err(not_ready(OBSTACLE));
         }
-        add_term(mirror, &standing).await?;
+        add_term(mirror, &snapshot).await?;
     }
     Err(store::conflict())
 }
 
 #[boxed]
-async fn add_term(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
+async fn add_term(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refusal> {
     let term = Term {
         id: 1 + mirror.access.handle().random().below(u64::MAX - 1),
         at_ms: mirror.now_ms(),
     };
-    let ballot = mirror.side().ballot_above(standing.pairing.ballot);
+    let ballot = mirror.side().ballot_above(snapshot.pairing.ballot);
     let edit = |pairing: &mut Pairing| {
         if pairing.terms.contains(&term) {
             return Ok(());
         }
-        if pairing.ballot != standing.pairing.ballot {
+        if pairing.ballot != snapshot.pairing.ballot {
             return Err(store::conflict());
         }
         pairing.terms.push(term);
@@ -83,19 +83,19 @@ async fn add_term(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
         pause_ms: 0,
         source_generation: None,
         diverged: String::new(),
-        ..standing.wishing(Wish::Depose, ballot)
+        ..snapshot.wishing(Wish::Depose, ballot)
     };
     tracing::warn!(mirror = mirror.name, ballot, "promoting this cluster by force");
-    mirror.steer(standing, course, Some(&edit)).await.map(drop)
+    mirror.steer(snapshot, course, Some(&edit)).await.map(drop)
 }
 
 #[boxed]
 async fn report(
     mirror: &Mirror,
-    standing: &Standing,
+    snapshot: &Snapshot,
     term: Option<Term>,
 ) -> Result<PromoteMirrorResponse, Refusal> {
-    let (stored, mut warnings) = (&standing.stored, Vec::from(WARNINGS.map(str::to_owned)));
+    let (stored, mut warnings) = (&snapshot.stored, Vec::from(WARNINGS.map(str::to_owned)));
     if stored.round.complete_at_ms < stored.course.follows_since_ms.max(1) {
         warnings.push(
             "no round was complete, so older messages and whole topics may be missing too"
@@ -132,9 +132,9 @@ async fn report(
 /// Asks the old source to stand by.
 #[boxed]
 pub(crate) async fn depose(leader: &mut Leader) -> Result<(), Refusal> {
-    let (mirror, standing) = (&leader.mirror, &leader.standing);
+    let (mirror, snapshot) = (&leader.mirror, &leader.snapshot);
     let (aligned, theirs) =
-        join(align(&mirror.access, &mirror.namespaces), mirror.turn(standing)).await;
+        join(align(&mirror.access, &mirror.namespaces), mirror.turn(snapshot)).await;
     let theirs = aligned.and(theirs)?;
     if !theirs.is_paired {
         return Err(not_ready(
@@ -147,10 +147,10 @@ pub(crate) async fn depose(leader: &mut Leader) -> Result<(), Refusal> {
         ));
     }
     // It ignores the request if it has yielded or failed back by itself.
-    let (own, its) = (&standing.pairing.terms, &theirs.pairing.terms);
+    let (own, its) = (&snapshot.pairing.terms, &theirs.pairing.terms);
     if theirs.waiting_for.is_empty() || own == its || !own.starts_with(its) {
         tracing::info!(mirror = mirror.name, "the old source stands by");
-        return mirror.fulfil(standing).await.map(drop);
+        return mirror.fulfil(snapshot).await.map(drop);
     }
     leader.report.waiting_for = theirs.waiting_for;
     Ok(())

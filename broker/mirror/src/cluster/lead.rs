@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{
     failback, force,
-    mirror::{Mirror, Standing},
+    mirror::{Mirror, Snapshot},
     not_ready,
     round::Leader,
     switch,
@@ -45,9 +45,9 @@ async fn until_leading_is(mirror: &Mirror, wanted: bool) {
     }
 }
 
-/// Resolves when the course is a later one than was read.
-async fn until_steered(mirror: &Mirror, standing: &Standing) {
-    let (mut changes, read) = (mirror.cache.subscribe(), standing.stored.course_revision);
+/// Resolves when the `course` is a later one than was read.
+async fn until_steered(mirror: &Mirror, snapshot: &Snapshot) {
+    let (mut changes, read) = (mirror.cache.subscribe(), snapshot.stored.course_revision);
     let cached =
         || mirror.cache.borrow().get(&mirror.name).and_then(|stored| stored.course_revision);
     while cached() <= read {
@@ -63,15 +63,15 @@ async fn lead(leader: &mut Leader) {
     let mut pairings = mirror.access.cached_pairings().changes();
     loop {
         pairings.mark_unchanged();
-        let standing = match mirror.standing().await {
-            Ok(standing) => standing,
+        let snapshot = match mirror.snapshot().await {
+            Ok(snapshot) => snapshot,
             Err(error) => {
                 tracing::debug!(mirror = mirror.name, %error, "failed to read the mirror; will retry");
                 sleep(pauses.next_pause()).await;
                 continue;
             }
         };
-        (leader.report, leader.standing) = (standing.stored.round.clone(), standing.clone());
+        (leader.report, leader.snapshot) = (snapshot.stored.round.clone(), snapshot.clone());
         let step_and_pause = async {
             let rests = reported_step(leader).await;
             if rests {
@@ -88,7 +88,7 @@ async fn lead(leader: &mut Leader) {
         let is_steered = tokio::select! {
             biased;
             () = step_and_pause => false,
-            () = until_steered(&mirror, &standing) => true,
+            () = until_steered(&mirror, &snapshot) => true,
         };
         if is_steered {
             pauses.reset();
@@ -99,7 +99,7 @@ async fn lead(leader: &mut Leader) {
 /// Returns whether there is nothing to do before the next round.
 #[boxed]
 async fn reported_step(leader: &mut Leader) -> bool {
-    let (mirror, wish) = (Arc::clone(&leader.mirror), leader.standing.wish());
+    let (mirror, wish) = (Arc::clone(&leader.mirror), leader.snapshot.wish());
     let name = match wish {
         Wish::Unspecified => "mirror round",
         Wish::Switch | Wish::Cancel | Wish::Align => "mirror switch",
@@ -112,7 +112,7 @@ async fn reported_step(leader: &mut Leader) -> bool {
         span.set("geminga.mirror.name", mirror.name.clone());
     }
     let logged = leader.report.error.clone();
-    leader.report.ballot = leader.standing.stored.course.ballot;
+    leader.report.ballot = leader.snapshot.stored.course.ballot;
     leader.report.waiting_for.clear();
     match step(leader).await {
         Ok(()) => leader.report.error.clear(),
@@ -122,7 +122,7 @@ async fn reported_step(leader: &mut Leader) -> bool {
                 span.failed(error.message.clone());
             }
             if error.fact(DIVERGED).is_some() {
-                drop(mirror.diverge(leader.standing.phase_sum(), &error.message).await);
+                drop(mirror.diverge(leader.snapshot.phase_sum(), &error.message).await);
             }
             leader.report.error = error.message;
         }
@@ -141,16 +141,16 @@ async fn reported_step(leader: &mut Leader) -> bool {
 
 #[boxed]
 async fn step(leader: &mut Leader) -> Result<(), Refusal> {
-    let standing = &leader.standing;
+    let snapshot = &leader.snapshot;
     let is_stopped =
-        standing.pairing.needs_fail_back || !standing.stored.course.diverged.is_empty();
-    match (standing.wish(), standing.pairing.is_standby) {
+        snapshot.pairing.needs_fail_back || !snapshot.stored.course.diverged.is_empty();
+    match (snapshot.wish(), snapshot.pairing.is_standby) {
         (Wish::Switch, _) => switch::step(leader).await,
         (Wish::Cancel, _) => switch::resume_source(leader).await,
         (Wish::Align, _) => switch::finish(leader).await,
         (Wish::Depose, _) => force::depose(leader).await,
         (Wish::FailBack, _) => failback::step(leader).await,
-        (Wish::Unspecified, false) => watch_standby(&leader.mirror, &leader.standing).await,
+        (Wish::Unspecified, false) => watch_standby(&leader.mirror, &leader.snapshot).await,
         (Wish::Unspecified, true) if is_stopped => Ok(()),
         (Wish::Unspecified, true) => match leader.find_source().await? {
             Some(history) => leader.round(history).await,
@@ -161,8 +161,8 @@ async fn step(leader: &mut Leader) -> Result<(), Refusal> {
 
 /// The writable side tries its link, which it needs after a switch.
 #[boxed]
-async fn watch_standby(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
-    let (theirs, course) = (mirror.theirs().await?, &standing.stored.course);
+async fn watch_standby(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refusal> {
+    let (theirs, course) = (mirror.theirs().await?, &snapshot.stored.course);
     if !theirs.is_paired {
         return Err(not_ready(
             "the other cluster is no standby any more: create the mirror there again, or delete this one",
@@ -175,7 +175,7 @@ async fn watch_standby(mirror: &Mirror, standing: &Standing) -> Result<(), Refus
         && (course.source_generation != source_generation || !course.diverged.is_empty())
     {
         let course = MirrorCourse { source_generation, diverged: String::new(), ..course.clone() };
-        mirror.steer(standing, course, None).await?;
+        mirror.steer(snapshot, course, None).await?;
     }
     Ok(())
 }

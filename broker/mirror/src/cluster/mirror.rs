@@ -63,7 +63,7 @@ pub(crate) struct Mirror {
 
 /// A mirror's keys, and its namespaces' pairings at the same time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct Snapshot {
     pub stored: StoredMirror,
     /// That of the first namespace. The others differ only in their phases.
     pub pairing: Pairing,
@@ -128,7 +128,7 @@ impl History {
     }
 }
 
-impl Standing {
+impl Snapshot {
     /// None unless all namespaces are paired with the mirror's source.
     fn of(stored: StoredMirror, found: Vec<Option<Pairing>>) -> Option<Self> {
         let all: Vec<Pairing> = found.into_iter().collect::<Option<_>>()?;
@@ -174,7 +174,7 @@ impl Standing {
         Some(History { generation, last_term: last_term(&self.pairing), phases: course.follows_in })
     }
 
-    /// The course with another wish.
+    /// The `course` with another wish.
     pub(crate) fn wishing(&self, wish: Wish, ballot: u64) -> MirrorCourse {
         MirrorCourse { wish: wish.into(), ballot, ..self.stored.course.clone() }
     }
@@ -306,12 +306,12 @@ impl Mirror {
 
     /// Sends the request that belongs to the wish.
     #[boxed]
-    pub(crate) async fn turn(&self, standing: &Standing) -> Result<Theirs, Refusal> {
+    pub(crate) async fn turn(&self, snapshot: &Snapshot) -> Result<Theirs, Refusal> {
         let turn = Turn {
-            ballot: standing.stored.course.ballot,
-            resumes: standing.wish() == Wish::Cancel,
-            aborts_transactions: standing.stored.course.aborts_transactions,
-            terms: standing.pairing.terms.clone(),
+            ballot: snapshot.stored.course.ballot,
+            resumes: snapshot.wish() == Wish::Cancel,
+            aborts_transactions: snapshot.stored.course.aborts_transactions,
+            terms: snapshot.pairing.terms.clone(),
         };
         self.tell(Verb::Turn(turn)).await
     }
@@ -425,30 +425,30 @@ impl Mirror {
 
     /// None if the namespaces are not paired with the other cluster.
     #[boxed]
-    pub(crate) async fn find_standing(&self) -> Result<Option<Standing>, Refusal> {
+    pub(crate) async fn find_snapshot(&self) -> Result<Option<Snapshot>, Refusal> {
         let key = keys::mirror_part(&self.name, store::COURSE);
         for _ in 0..ATTEMPTS {
             let stored = store::read(&self.access, &self.name).await?;
             let pairings = self.access.pairings(&self.namespaces).await?;
             let (_, course) = self.access.store().get(&key).await?;
             if course.map(|item| item.mod_revision) == stored.course_revision {
-                return Ok(Standing::of(stored, pairings));
+                return Ok(Snapshot::of(stored, pairings));
             }
         }
         Err(store::conflict())
     }
 
-    pub(crate) async fn standing(&self) -> Result<Standing, Refusal> {
-        let standing = self.find_standing().await?.ok_or_else(|| not_ready(UNPAIRED))?;
-        if standing.stored.definition.deleting {
+    pub(crate) async fn snapshot(&self) -> Result<Snapshot, Refusal> {
+        let snapshot = self.find_snapshot().await?.ok_or_else(|| not_ready(UNPAIRED))?;
+        if snapshot.stored.definition.deleting {
             Err(store::being_deleted(&self.name))
         } else {
-            Ok(standing)
+            Ok(snapshot)
         }
     }
 
     pub(crate) fn cached_history(&self) -> Option<History> {
-        Standing::cached(&self.access, self.cache.borrow().get(&self.name)?)?.history()
+        Snapshot::cached(&self.access, self.cache.borrow().get(&self.name)?)?.history()
     }
 
     /// The conditions that the definition and a part are as they were read.
@@ -465,14 +465,14 @@ impl Mirror {
         ]
     }
 
-    /// Replaces the course that was read, and edits the pairings in the same transaction. After false read again: it may have happened.
+    /// Replaces the `course` that was read, and edits the pairings in the same transaction. After false read again: it may have happened.
     pub(crate) async fn steer(
         &self,
-        standing: &Standing,
+        snapshot: &Snapshot,
         course: MirrorCourse,
         edit: Option<&EditPairing<'_>>,
     ) -> Result<bool, Refusal> {
-        let (stored, key) = (&standing.stored, keys::mirror_part(&self.name, store::COURSE));
+        let (stored, key) = (&snapshot.stored, keys::mirror_part(&self.name, store::COURSE));
         let txn = Txn {
             compares: self.unchanged(stored, store::COURSE, stored.course_revision),
             changes: vec![store::change(key, Some(Part::Course(course)))],
@@ -487,25 +487,25 @@ impl Mirror {
 
     /// The wish is carried out.
     #[boxed]
-    pub(crate) async fn fulfil(&self, standing: &Standing) -> Result<bool, Refusal> {
-        let course = standing.wishing(Wish::Unspecified, standing.stored.course.ballot);
-        self.steer(standing, course, None).await
+    pub(crate) async fn fulfil(&self, snapshot: &Snapshot) -> Result<bool, Refusal> {
+        let course = snapshot.wishing(Wish::Unspecified, snapshot.stored.course.ballot);
+        self.steer(snapshot, course, None).await
     }
 
     /// Stops the copying for good, if this cluster still stands by in these phases. If the write fails, the next attempt finds the same.
     #[boxed]
     pub(crate) async fn diverge(&self, phases: u64, why: &str) -> Result<(), Refusal> {
-        let standing = self.standing().await?;
-        let course = &standing.stored.course;
-        if standing.pairing.is_standby
-            && standing.phase_sum() == phases
+        let snapshot = self.snapshot().await?;
+        let course = &snapshot.stored.course;
+        if snapshot.pairing.is_standby
+            && snapshot.phase_sum() == phases
             && course.diverged.is_empty()
         {
             let diverged = format!(
                 "{why}: promote this cluster by force, or delete the mirror with its topics and create it again"
             );
             tracing::error!(mirror = self.name, why = diverged, "copying has stopped");
-            self.steer(&standing, MirrorCourse { diverged, ..course.clone() }, None).await?;
+            self.steer(&snapshot, MirrorCourse { diverged, ..course.clone() }, None).await?;
         }
         Ok(())
     }

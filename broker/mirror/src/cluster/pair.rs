@@ -159,11 +159,12 @@ pub(crate) async fn begin(mirror: &Mirror) -> Result<String, Refusal> {
 /// Tells the source to keep no more messages for this cluster.
 #[boxed]
 async fn leave(mirror: &Mirror) {
-    let told = timeout(LEAVE_TIME, mirror.tell(Verb::Pair(Pair { hold_ms: 0, ends: true }))).await;
-    if !matches!(told, Ok(Ok(_))) {
+    let notified =
+        timeout(LEAVE_TIME, mirror.tell(Verb::Pair(Pair { hold_ms: 0, ends: true }))).await;
+    if !matches!(notified, Ok(Ok(_))) {
         tracing::warn!(
             mirror = mirror.name,
-            "the source was not told that its standby is gone: delete the mirror there too"
+            "the source was not notified that its standby is gone: delete the mirror there too"
         );
     }
 }
@@ -171,8 +172,8 @@ async fn leave(mirror: &Mirror) {
 /// Whether a deletion of the mirror is to end the pairing here. A source keeps a standby that still follows it.
 #[boxed]
 pub(crate) async fn check_end(mirror: &Mirror, gives_standby_up: bool) -> Result<bool, Refusal> {
-    let Some(standing) = mirror.find_standing().await? else { return Ok(true) };
-    if !standing.pairing.is_standby {
+    let Some(snapshot) = mirror.find_snapshot().await? else { return Ok(true) };
+    if !snapshot.pairing.is_standby {
         return match mirror.theirs().await {
             Ok(theirs) => Ok(!theirs.is_paired || !theirs.pairing.is_standby),
             Err(error) if gives_standby_up || error.fact(DIVERGED).is_some() => Ok(true),
@@ -185,21 +186,21 @@ pub(crate) async fn check_end(mirror: &Mirror, gives_standby_up: bool) -> Result
             )),
         };
     }
-    if standing.wish() != Wish::Unspecified
-        || standing.pairing.needs_fail_back
-        || has_yielded(mirror.side(), &standing)
+    if snapshot.wish() != Wish::Unspecified
+        || snapshot.pairing.needs_fail_back
+        || has_yielded(mirror.side(), &snapshot)
     {
         let unfinished =
             "a switch or fail-back is not finished: finish it, or promote this cluster by force";
         // A deletion that began while this cluster was writable takes no topic.
-        return if standing.stored.definition.deleting {
+        return if snapshot.stored.definition.deleting {
             Ok(false)
         } else {
             Err(not_ready(unfinished))
         };
     }
     let topics = mirror.access.topics_in(&mirror.namespaces).await?;
-    match topics.first().filter(|_| !gives_standby_up && !standing.stored.definition.deleting) {
+    match topics.first().filter(|_| !gives_standby_up && !snapshot.stored.definition.deleting) {
         Some(topic) => Err(Refusal::new(
             Reason::NotEmpty,
             format!(

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     follow::position,
-    mirror::{History, Mirror, STATES_AT_ONCE, Standing, diverged, wanted},
+    mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, diverged, wanted},
     not_ready, segment_id,
     status::is_visible,
     users::Users,
@@ -70,7 +70,7 @@ pub(crate) struct Leader {
     pub mirror: Arc<Mirror>,
     pub users: Arc<Users>,
     /// As read for this step.
-    pub standing: Standing,
+    pub snapshot: Snapshot,
     /// It is stored after each step.
     pub report: MirrorRound,
     /// This round's longest wait for entries.
@@ -88,7 +88,7 @@ impl Leader {
         Self {
             mirror,
             users,
-            standing: Standing::default(),
+            snapshot: Snapshot::default(),
             report: MirrorRound::default(),
             waited: Duration::ZERO,
             known: Known::default(),
@@ -100,7 +100,7 @@ impl Leader {
     pub(crate) async fn publish(&mut self) -> Result<(), Refusal> {
         self.report.problems =
             self.users.problems.lock().iter().take(PROBLEMS_MAX).cloned().collect();
-        if self.report == self.standing.stored.round {
+        if self.report == self.snapshot.stored.round {
             return Ok(());
         }
         let (access, key) =
@@ -115,15 +115,15 @@ impl Leader {
         }
         let (_, found) = access.store().get(&key).await?;
         let own = found.filter(|item| store::decode(item) == part).ok_or_else(store::conflict)?;
-        self.standing.stored.round.clone_from(&self.report);
-        self.standing.stored.round_revision = Some(own.mod_revision);
+        self.snapshot.stored.round.clone_from(&self.report);
+        self.snapshot.stored.round_revision = Some(own.mod_revision);
         Ok(())
     }
 
     /// Takes a round's number, which fences all earlier rounds. It also rises when the mirror is created anew.
     #[boxed]
     pub(crate) async fn begin(&mut self) -> Result<(), Refusal> {
-        let history = self.standing.history();
+        let history = self.snapshot.history();
         if (self.known.number, self.known.history) != (self.report.number, history) {
             self.known = Known { history, ..Known::default() };
         }
@@ -135,10 +135,10 @@ impl Leader {
 
     /// It holds until the next [`Self::publish`].
     pub(crate) fn fence(&self) -> CopyFence {
-        let stored = &self.standing.stored;
+        let stored = &self.snapshot.stored;
         CopyFence {
             namespaces: self.mirror.namespaces.clone(),
-            phases: self.standing.phases.clone(),
+            phases: self.snapshot.phases.clone(),
             round: self.mirror.unchanged(stored, MIRROR_ROUND, stored.round_revision),
         }
     }
@@ -146,17 +146,17 @@ impl Leader {
     /// Checks that the other cluster is the source, and records it for the followers. None: it is not, or was only just recorded.
     #[boxed]
     pub(crate) async fn find_source(&mut self) -> Result<Option<History>, Refusal> {
-        let (mirror, standing) = (&self.mirror, &self.standing);
+        let (mirror, snapshot) = (&self.mirror, &self.snapshot);
         let theirs = mirror.theirs().await?;
         if !theirs.is_paired {
             return Err(diverged(
                 "the source has deleted a namespace, or has given this standby up".to_owned(),
             ));
         }
-        if let Some(history) = standing.history() {
+        if let Some(history) = snapshot.history() {
             history.check_generation(theirs.generation)?;
         }
-        if theirs.pairing.terms != standing.pairing.terms {
+        if theirs.pairing.terms != snapshot.pairing.terms {
             return Err(not_ready(
                 "only one of the clusters knows the last forced promotion: fail back at the other",
             ));
@@ -168,17 +168,17 @@ impl Leader {
         if !theirs.pairing.is_standby && theirs.pairing.hold_ms != mirror.hold_ms() {
             mirror.tell(Verb::Pair(Pair { hold_ms: mirror.hold_ms(), ends: false })).await?;
         }
-        if standing.history().is_none() {
+        if snapshot.history().is_none() {
             let course = MirrorCourse {
-                follows_in: standing.phase_sum(),
+                follows_in: snapshot.phase_sum(),
                 follows_since_ms: mirror.now_ms(),
                 source_generation: Some(theirs.generation),
                 missed: Vec::new(),
-                ..standing.stored.course.clone()
+                ..snapshot.stored.course.clone()
             };
-            mirror.steer(standing, course, None).await?;
+            mirror.steer(snapshot, course, None).await?;
         }
-        Ok(standing.history())
+        Ok(snapshot.history())
     }
 
     /// After it this cluster has all that the source had before it.
@@ -424,7 +424,7 @@ impl Leader {
         let id = offered.as_ref().map_or(first, |part| segment_id(part.topic, part.segment));
         let segment = self.mirror.in_words(id);
         let is_catching_up =
-            self.standing.wish() == Wish::Switch && self.standing.stored.course.turned_at_ms == 0;
+            self.snapshot.wish() == Wish::Switch && self.snapshot.stored.course.turned_at_ms == 0;
         self.report.waiting_for = match &offered {
             None if is_catching_up => {
                 return Err(not_ready("transactions are open").with(ONLY_TRANSACTIONS, true));

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{
     ballots::Side,
-    mirror::{Mirror, Standing, UNPAIRED},
+    mirror::{Mirror, Snapshot, UNPAIRED},
 };
 use crate::{in_words, metrics::Gauges, store::StoredMirror, warning};
 
@@ -26,12 +26,12 @@ pub(crate) fn is_visible(topic: &Topic) -> bool {
 }
 
 /// Whether this cluster stands by at the other's request, and has not seen that one writable since.
-pub(crate) fn has_yielded(side: Side, standing: &Standing) -> bool {
-    let pairing = &standing.pairing;
+pub(crate) fn has_yielded(side: Side, snapshot: &Snapshot) -> bool {
+    let pairing = &snapshot.pairing;
     pairing.is_standby
         && pairing.ballot != 0
         && !side.owns(pairing.ballot)
-        && !standing.has_source()
+        && !snapshot.has_source()
 }
 
 pub(crate) fn lag_ms(stored: &StoredMirror, at_ms: u64) -> u64 {
@@ -48,9 +48,9 @@ pub(crate) fn problems(stored: &StoredMirror) -> Vec<MirrorProblem> {
     stored.round.problems.iter().cloned().chain(missed).collect()
 }
 
-pub(crate) fn waiting_for(standing: &Standing) -> String {
-    let (round, course) = (&standing.stored.round, &standing.stored.course);
-    let step = match standing.wish() {
+pub(crate) fn waiting_for(snapshot: &Snapshot) -> String {
+    let (round, course) = (&snapshot.stored.round, &snapshot.stored.course);
+    let step = match snapshot.wish() {
         Wish::Unspecified => return round.waiting_for.clone(),
         Wish::Switch if course.turned_at_ms == 0 => "the copy to catch up",
         Wish::Switch => "the source to stand by, and the last round",
@@ -59,7 +59,7 @@ pub(crate) fn waiting_for(standing: &Standing) -> String {
         Wish::Depose => "the old source to stand by",
         Wish::FailBack => "the fail-back",
     };
-    let failure = standing.stored.lasting_failure().filter(|_| standing.has_source());
+    let failure = snapshot.stored.lasting_failure().filter(|_| snapshot.has_source());
     let error = failure.map_or(&round.error, |failure| &failure.error);
     match (round.ballot == course.ballot, error.as_str(), round.waiting_for.as_str()) {
         (false, ..) | (true, "", "") => step.to_owned(),
@@ -72,7 +72,7 @@ fn shown(
     access: &CoreAccess,
     name: &str,
     stored: &StoredMirror,
-    standing: Option<&Standing>,
+    snapshot: Option<&Snapshot>,
 ) -> pb::Mirror {
     let (definition, round) = (&stored.definition, &stored.round);
     let mut shown = pb::Mirror {
@@ -83,19 +83,19 @@ fn shown(
         source_cluster_id: definition.source_cluster_id.clone(),
         ..Default::default()
     };
-    let Some(standing) = standing.filter(|_| !definition.deleting) else {
+    let Some(snapshot) = snapshot.filter(|_| !definition.deleting) else {
         let error =
             if definition.deleting { "its deletion was cut off: repeat it" } else { UNPAIRED };
         return pb::Mirror { error: error.to_owned(), ..shown };
     };
     let side = Side::of(access.handle().cluster_id(), &definition.source_cluster_id);
-    let (pairing, has_yielded) = (&standing.pairing, has_yielded(side, standing));
+    let (pairing, has_yielded) = (&snapshot.pairing, has_yielded(side, snapshot));
     let blocking = round.problems.iter().find(|one| one.blocking && round.error.is_empty());
     shown.error = blocking.map_or_else(|| round.error.clone(), in_words);
-    if let Some(failure) = stored.lasting_failure().filter(|_| standing.has_source()) {
+    if let Some(failure) = stored.lasting_failure().filter(|_| snapshot.has_source()) {
         shown.error.clone_from(&failure.error);
     }
-    let state = match standing.wish() {
+    let state = match snapshot.wish() {
         Wish::FailBack => MirrorState::FailingBack,
         Wish::Depose => MirrorState::Forced,
         _ if pairing.needs_fail_back => MirrorState::NeedsFailBack,
@@ -116,12 +116,12 @@ fn shown(
             shown.lag_offsets = round.lag_offsets;
         }
     }
-    pb::Mirror { state: state.into(), waiting_for: waiting_for(standing), ..shown }
+    pb::Mirror { state: state.into(), waiting_for: waiting_for(snapshot), ..shown }
 }
 
 /// It asks nobody.
 pub(crate) fn summary(access: &CoreAccess, name: &str, stored: &StoredMirror) -> pb::Mirror {
-    shown(access, name, stored, Standing::cached(access, stored).as_ref())
+    shown(access, name, stored, Snapshot::cached(access, stored).as_ref())
 }
 
 pub(crate) fn gauges(access: &CoreAccess, stored: &StoredMirror) -> Gauges {
@@ -177,16 +177,16 @@ pub(crate) async fn describe(
     mirror: &Mirror,
     stored: &StoredMirror,
 ) -> Result<pb::Mirror, Refusal> {
-    let standing = mirror.find_standing().await?;
-    let stored = standing.as_ref().map_or(stored, |standing| &standing.stored);
-    let mut shown = shown(&mirror.access, &mirror.name, stored, standing.as_ref());
+    let snapshot = mirror.find_snapshot().await?;
+    let stored = snapshot.as_ref().map_or(stored, |snapshot| &snapshot.stored);
+    let mut shown = shown(&mirror.access, &mirror.name, stored, snapshot.as_ref());
     if let Err(error) = &mirror.link {
         shown.error.clone_from(&error.message);
         if shown.state() == MirrorState::Copying {
             shown.set_state(MirrorState::Failing);
         }
     }
-    if !standing.as_ref().is_some_and(Standing::has_source) {
+    if !snapshot.as_ref().is_some_and(Snapshot::has_source) {
         return Ok(shown);
     }
     let mut total = Some(0);

@@ -12,7 +12,7 @@ use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    mirror::{History, Mirror, Standing},
+    mirror::{History, Mirror, Snapshot},
     not_ready,
     round::{Leader, ONLY_TRANSACTIONS},
     serve::align,
@@ -37,18 +37,18 @@ pub(crate) async fn request(
     let (deadline, mut changes, mut has_begun) =
         (deadline(mirror), mirror.cache.subscribe(), false);
     loop {
-        let standing = mirror.standing().await?;
-        let (course, mut done) = (&standing.stored.course, false);
-        match (standing.wish(), standing.pairing.is_standby, request.cancel) {
+        let snapshot = mirror.snapshot().await?;
+        let (course, mut done) = (&snapshot.stored.course, false);
+        match (snapshot.wish(), snapshot.pairing.is_standby, request.cancel) {
             (_, false, true) => {
                 return Err(not_ready(
                     "this cluster is writable: cancel a switch at the standby, or switch back there",
                 ));
             }
             (wish, false, false) => done = wish != Wish::Align,
-            (Wish::Switch, true, true) => cancel(mirror, &standing).await?,
+            (Wish::Switch, true, true) => cancel(mirror, &snapshot).await?,
             (Wish::Cancel, true, true) => {}
-            (_, true, true) if status::has_yielded(mirror.side(), &standing) => {
+            (_, true, true) if status::has_yielded(mirror.side(), &snapshot) => {
                 return Err(not_ready(
                     "the other cluster has asked for this switch: cancel it there, or promote this one by force",
                 ));
@@ -58,7 +58,7 @@ pub(crate) async fn request(
                 has_begun = true;
                 if request.abort_transactions && !course.aborts_transactions {
                     let course = MirrorCourse { aborts_transactions: true, ..course.clone() };
-                    mirror.steer(&standing, course, None).await?;
+                    mirror.steer(&snapshot, course, None).await?;
                 }
             }
             _ if !course.diverged.is_empty() => return Err(not_ready(course.diverged.clone())),
@@ -67,7 +67,7 @@ pub(crate) async fn request(
                     "the switch was cancelled: repeat it once the source is writable again",
                 ));
             }
-            _ => has_begun = begin(mirror, &standing, request.abort_transactions).await?,
+            _ => has_begun = begin(mirror, &snapshot, request.abort_transactions).await?,
         }
         if done
             || Instant::now() >= deadline
@@ -75,47 +75,47 @@ pub(crate) async fn request(
         {
             return Ok(SwitchMirrorResponse {
                 done,
-                waiting_for: if done { String::new() } else { status::waiting_for(&standing) },
+                waiting_for: if done { String::new() } else { status::waiting_for(&snapshot) },
                 pause_ms: if done && !request.cancel { course.pause_ms } else { 0 },
-                warnings: status::problems(&standing.stored).iter().map(in_words).collect(),
+                warnings: status::problems(&snapshot.stored).iter().map(in_words).collect(),
             });
         }
     }
 }
 
-/// Stores a course with its ballot, if this cluster has obeyed no request since it was read.
+/// Stores a `course` with its ballot, if this cluster has obeyed no request since it was read.
 #[boxed]
 async fn decide(
     mirror: &Mirror,
-    standing: &Standing,
+    snapshot: &Snapshot,
     course: MirrorCourse,
 ) -> Result<bool, Refusal> {
     let (ballot, commits) = (course.ballot, course.wish() == Wish::Align);
     let edit = |pairing: &mut Pairing| {
-        if pairing.needs_fail_back || ![standing.pairing.ballot, ballot].contains(&pairing.ballot) {
+        if pairing.needs_fail_back || ![snapshot.pairing.ballot, ballot].contains(&pairing.ballot) {
             return Err(store::conflict());
         }
         pairing.ballot = ballot;
         pairing.is_standby &= !commits;
         Ok(())
     };
-    mirror.steer(standing, course, Some(&edit)).await
+    mirror.steer(snapshot, course, Some(&edit)).await
 }
 
 /// Only the standby of a writable cluster begins a switch, so there are never two.
 #[boxed]
 async fn begin(
     mirror: &Mirror,
-    standing: &Standing,
+    snapshot: &Snapshot,
     aborts_transactions: bool,
 ) -> Result<bool, Refusal> {
-    let (theirs, own) = (mirror.theirs().await?, &standing.pairing);
+    let (theirs, own) = (mirror.theirs().await?, &snapshot.pairing);
     if !theirs.is_paired || theirs.pairing.is_standby {
         return Err(not_ready(
             "the other cluster is not the writable source: finish or cancel its switch, or promote this one by force",
         ));
     }
-    if own.needs_fail_back || standing.wish() == Wish::FailBack || theirs.pairing.terms != own.terms
+    if own.needs_fail_back || snapshot.wish() == Wish::FailBack || theirs.pairing.terms != own.terms
     {
         return Err(not_ready(
             "the other cluster was promoted by force, or this one restored: fail back here first",
@@ -126,20 +126,20 @@ async fn begin(
     let course = MirrorCourse {
         aborts_transactions,
         turned_at_ms: 0,
-        ..standing.wishing(Wish::Switch, ballot)
+        ..snapshot.wishing(Wish::Switch, ballot)
     };
     tracing::info!(mirror = mirror.name, ballot, "a switch begins");
-    decide(mirror, standing, course).await
+    decide(mirror, snapshot, course).await
 }
 
-/// With the higher ballot the switch can no longer commit. A source that was never asked need not be told.
+/// With the higher ballot the switch can no longer commit. A source that was never asked need not be notified.
 #[boxed]
-async fn cancel(mirror: &Mirror, standing: &Standing) -> Result<(), Refusal> {
-    let ballot = mirror.side().ballot_above(standing.pairing.ballot);
+async fn cancel(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refusal> {
+    let ballot = mirror.side().ballot_above(snapshot.pairing.ballot);
     let wish =
-        if standing.stored.course.turned_at_ms == 0 { Wish::Unspecified } else { Wish::Cancel };
+        if snapshot.stored.course.turned_at_ms == 0 { Wish::Unspecified } else { Wish::Cancel };
     tracing::info!(mirror = mirror.name, ballot, "cancelling the switch");
-    decide(mirror, standing, standing.wishing(wish, ballot)).await.map(drop)
+    decide(mirror, snapshot, snapshot.wishing(wish, ballot)).await.map(drop)
 }
 
 #[boxed]
@@ -150,9 +150,9 @@ async fn copy_all(leader: &mut Leader, history: History) -> Result<(), Refusal> 
 
 #[boxed]
 pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
-    let (mirror, mut course) = (Arc::clone(&leader.mirror), leader.standing.stored.course.clone());
+    let (mirror, mut course) = (Arc::clone(&leader.mirror), leader.snapshot.stored.course.clone());
     if !course.diverged.is_empty() {
-        return cancel(&mirror, &leader.standing).await;
+        return cancel(&mirror, &leader.snapshot).await;
     }
     let Some(history) = leader.find_source().await? else { return Ok(()) };
     if course.turned_at_ms == 0 {
@@ -161,9 +161,9 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
             Ok(()) if leader.waited > CAUGHT_UP_WITHIN => return Ok(()),
             _ => course.turned_at_ms = mirror.now_ms(),
         }
-        return mirror.steer(&leader.standing, course, None).await.map(drop);
+        return mirror.steer(&leader.snapshot, course, None).await.map(drop);
     }
-    let theirs = mirror.turn(&leader.standing).await?;
+    let theirs = mirror.turn(&leader.snapshot).await?;
     let stands_by = theirs.pairing.is_standby && theirs.pairing.ballot == course.ballot;
     if !stands_by || !theirs.waiting_for.is_empty() {
         leader.report.waiting_for = theirs.waiting_for;
@@ -172,7 +172,7 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
             leader.report.error.clear();
             leader.publish().await?;
             course.turned_at_ms = mirror.now_ms();
-            mirror.steer(&leader.standing, course, None).await?;
+            mirror.steer(&leader.snapshot, course, None).await?;
         }
         return Ok(());
     }
@@ -180,31 +180,31 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     leader.report.error.clear();
     leader.publish().await?;
     course.set_wish(Wish::Align);
-    decide(&mirror, &leader.standing, course).await.map(drop)
+    decide(&mirror, &leader.snapshot, course).await.map(drop)
 }
 
 /// After the commit.
 #[boxed]
 pub(crate) async fn finish(leader: &Leader) -> Result<(), Refusal> {
-    let (mirror, standing) = (&leader.mirror, &leader.standing);
+    let (mirror, snapshot) = (&leader.mirror, &leader.snapshot);
     align(&mirror.access, &mirror.namespaces).await?;
-    let pause_ms = mirror.now_ms().saturating_sub(standing.stored.course.turned_at_ms).max(1);
+    let pause_ms = mirror.now_ms().saturating_sub(snapshot.stored.course.turned_at_ms).max(1);
     tracing::info!(
         mirror = mirror.name,
         pause_ms,
         "the switch is complete, and this cluster is writable"
     );
     let course =
-        MirrorCourse { pause_ms, ..standing.wishing(Wish::Unspecified, standing.pairing.ballot) };
-    mirror.steer(standing, course, None).await.map(drop)
+        MirrorCourse { pause_ms, ..snapshot.wishing(Wish::Unspecified, snapshot.pairing.ballot) };
+    mirror.steer(snapshot, course, None).await.map(drop)
 }
 
 /// After a cancel.
 #[boxed]
 pub(crate) async fn resume_source(leader: &mut Leader) -> Result<(), Refusal> {
-    let theirs = leader.mirror.turn(&leader.standing).await?;
+    let theirs = leader.mirror.turn(&leader.snapshot).await?;
     if theirs.waiting_for.is_empty() || !theirs.is_paired {
-        leader.mirror.fulfil(&leader.standing).await?;
+        leader.mirror.fulfil(&leader.snapshot).await?;
     }
     leader.report.waiting_for = theirs.waiting_for;
     Ok(())

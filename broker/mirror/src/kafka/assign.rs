@@ -43,7 +43,7 @@ fn placed_here(mirror: &Mirror, link: &Link) -> Placed {
             here.insert(name, ids);
         }
     }
-    link.pace.share(mirror.bytes_per_second, here.values().map(Vec::len).sum(), all);
+    link.throttle.share(mirror.bytes_per_second, here.values().map(Vec::len).sum(), all);
     here
 }
 

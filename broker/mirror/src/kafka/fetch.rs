@@ -30,7 +30,7 @@ use super::{
     source::{At, Connection, Offsets, READ_COMMITTED, UNFIT, check, code_of},
     topics,
 };
-use crate::{DIVERGED, in_turns, pace::Pace, unavailable};
+use crate::{DIVERGED, in_turns, throttle::Throttle, unavailable};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// For an error that needs an operator.
@@ -50,7 +50,7 @@ pub(super) struct Assigned {
 /// The state that a mirror's tasks at this broker share.
 #[derive(Default)]
 pub(super) struct Link {
-    pub pace: Pace,
+    pub throttle: Throttle,
     /// A leader may have changed.
     pub has_failed: AtomicBool,
 }
@@ -371,7 +371,7 @@ impl Fetcher {
     }
 
     fn request(&self) -> FetchRequest {
-        let max_bytes = self.link.pace.fetch_bytes() as i32;
+        let max_bytes = self.link.throttle.fetch_bytes() as i32;
         let (mut partitions, mut topics) =
             (Vec::from_iter(self.partitions.values()), Vec::<FetchTopic>::new());
         let suspect = self.suspect();
@@ -409,7 +409,7 @@ impl Fetcher {
             sleep(RETRY_AFTER).await;
             return Ok((FetchResponse::default(), None));
         }
-        self.link.pace.wait().await;
+        self.link.throttle.wait().await;
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.mirror.source.connect(&self.leader).await?,
@@ -423,7 +423,7 @@ impl Fetcher {
             sleep(Duration::from_millis(ms.unsigned_abs().into())).await;
         }
         let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
-        self.link.pace.charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
+        self.link.throttle.charge(parts.map(|part| part.records.bytes() as u64).sum(), began);
         Ok((response, memory))
     }
 

@@ -20,7 +20,7 @@ use self::plan::{Fate, Plan, TopicPlan};
 pub(crate) use self::saved::tail;
 use super::{
     ballots::last_term,
-    mirror::{Mirror, Standing, Theirs},
+    mirror::{Mirror, Snapshot, Theirs},
     not_ready,
     round::Leader,
     serve::align,
@@ -39,9 +39,9 @@ pub(crate) async fn request(
     let (deadline, mut changes, mut has_begun) =
         (switch::deadline(mirror), mirror.cache.subscribe(), false);
     loop {
-        let standing = mirror.standing().await?;
-        let (own, mut done) = (&standing.pairing, false);
-        if standing.wish() == Wish::FailBack && !request.validate_only {
+        let snapshot = mirror.snapshot().await?;
+        let (own, mut done) = (&snapshot.pairing, false);
+        if snapshot.wish() == Wish::FailBack && !request.validate_only {
             has_begun = true;
         } else if has_begun {
             if !own.is_standby || own.needs_fail_back {
@@ -56,19 +56,19 @@ pub(crate) async fn request(
             if !done {
                 check_promoted(own, &theirs)?;
                 if request.validate_only {
-                    return Ok(Plan::make(mirror, &standing, &theirs).await?.preview());
+                    return Ok(Plan::make(mirror, &snapshot, &theirs).await?.preview());
                 }
-                has_begun = begin(mirror, &standing).await?;
+                has_begun = begin(mirror, &snapshot).await?;
             }
         }
         if done
             || Instant::now() >= deadline
             || timeout_at(deadline, changes.changed()).await.is_err()
         {
-            let course = &standing.stored.course;
+            let course = &snapshot.stored.course;
             return Ok(FailBackMirrorResponse {
                 done,
-                waiting_for: if done { String::new() } else { status::waiting_for(&standing) },
+                waiting_for: if done { String::new() } else { status::waiting_for(&snapshot) },
                 tails: if done { saved::counts(mirror).await? } else { Vec::new() },
                 deleted_topics: course.deleted_topics.clone(),
                 recopied_topics: course.recopied_topics.clone(),
@@ -97,9 +97,9 @@ fn check_promoted(own: &Pairing, theirs: &Theirs) -> Result<(), Refusal> {
 
 /// This cluster yields, if it has not yet.
 #[boxed]
-async fn begin(mirror: &Mirror, standing: &Standing) -> Result<bool, Refusal> {
+async fn begin(mirror: &Mirror, snapshot: &Snapshot) -> Result<bool, Refusal> {
     let edit = |pairing: &mut Pairing| {
-        if pairing.terms != standing.pairing.terms {
+        if pairing.terms != snapshot.pairing.terms {
             return Err(store::conflict());
         }
         (pairing.is_standby, pairing.needs_fail_back, pairing.is_draining) = (true, true, false);
@@ -108,10 +108,10 @@ async fn begin(mirror: &Mirror, standing: &Standing) -> Result<bool, Refusal> {
     let course = MirrorCourse {
         deleted_topics: Vec::new(),
         recopied_topics: Vec::new(),
-        ..standing.wishing(Wish::FailBack, standing.pairing.ballot)
+        ..snapshot.wishing(Wish::FailBack, snapshot.pairing.ballot)
     };
     tracing::info!(mirror = mirror.name, "a fail-back begins");
-    mirror.steer(standing, course, Some(&edit)).await
+    mirror.steer(snapshot, course, Some(&edit)).await
 }
 
 #[boxed]
@@ -124,14 +124,14 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     }
     align(&mirror.access, &mirror.namespaces).await?;
     let theirs = mirror.theirs().await?;
-    check_promoted(&leader.standing.pairing, &theirs)?;
-    let plan = Plan::make(&mirror, &leader.standing, &theirs).await?;
-    let mut course = leader.standing.stored.course.clone();
+    check_promoted(&leader.snapshot.pairing, &theirs)?;
+    let plan = Plan::make(&mirror, &leader.snapshot, &theirs).await?;
+    let mut course = leader.snapshot.stored.course.clone();
     plan.add_names(Fate::Deleted, &mut course.deleted_topics);
     plan.add_names(Fate::Recopied, &mut course.recopied_topics);
     // A later plan no longer has the topics that are deleted by then.
-    if course != leader.standing.stored.course {
-        return mirror.steer(&leader.standing, course, None).await.map(drop);
+    if course != leader.snapshot.stored.course {
+        return mirror.steer(&leader.snapshot, course, None).await.map(drop);
     }
 
     leader.report.waiting_for = "the uncopied messages to be saved".to_owned();
@@ -153,7 +153,7 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     in_turns(calls).await.into_iter().collect::<Result<(), Refusal>>()?;
     leader.report.waiting_for.clear();
     leader.publish().await?;
-    finish(&mirror, &leader.standing, &theirs).await
+    finish(&mirror, &leader.snapshot, &theirs).await
 }
 
 #[boxed]
@@ -210,7 +210,7 @@ async fn follow(mirror: &Mirror, fence: &CopyFence, one: &TopicPlan) -> Result<(
 
 /// It begins a phase, which ends the steps of any earlier leader. Rounds then replace the catalog and the cursors.
 #[boxed]
-async fn finish(mirror: &Mirror, standing: &Standing, theirs: &Theirs) -> Result<(), Refusal> {
+async fn finish(mirror: &Mirror, snapshot: &Snapshot, theirs: &Theirs) -> Result<(), Refusal> {
     let edit = |pairing: &mut Pairing| {
         if !pairing.is_standby {
             return Err(store::conflict());
@@ -223,11 +223,11 @@ async fn finish(mirror: &Mirror, standing: &Standing, theirs: &Theirs) -> Result
     let course = MirrorCourse {
         source_generation: Some(theirs.generation),
         diverged: String::new(),
-        ..standing.wishing(Wish::Unspecified, standing.stored.course.ballot)
+        ..snapshot.wishing(Wish::Unspecified, snapshot.stored.course.ballot)
     };
     tracing::info!(
         mirror = mirror.name,
         "the uncopied messages are saved, and this cluster follows the other"
     );
-    mirror.steer(standing, course, Some(&edit)).await.map(drop)
+    mirror.steer(snapshot, course, Some(&edit)).await.map(drop)
 }

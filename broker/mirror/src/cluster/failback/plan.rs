@@ -19,7 +19,7 @@ use geminga_runtime::boxed;
 use crate::{
     cluster::{
         ballots::last_term,
-        mirror::{History, Mirror, STATES_AT_ONCE, Standing, Theirs, wanted},
+        mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, Theirs, wanted},
         segment_id,
         status::is_visible,
     },
@@ -79,10 +79,10 @@ impl Plan {
     #[boxed]
     pub(super) async fn make(
         mirror: &Mirror,
-        standing: &Standing,
+        snapshot: &Snapshot,
         theirs: &Theirs,
     ) -> Result<Self, Refusal> {
-        let (generation, phases) = (theirs.generation, standing.phase_sum());
+        let (generation, phases) = (theirs.generation, snapshot.phase_sum());
         let history = History { generation, last_term: last_term(&theirs.pairing), phases };
         let catalog = mirror.catalog(false, Bytes::new(), Some(history)).await?;
         let (_, items) =
@@ -91,7 +91,7 @@ impl Plan {
             topics_of_catalog(&items)?.into_iter().map(|it| (it.id, it)).collect();
         // A restore may have lost messages below the cuts.
         let is_restored =
-            standing.stored.course.source_generation.is_some_and(|it| it != generation);
+            snapshot.stored.course.source_generation.is_some_and(|it| it != generation);
 
         let mut own = mirror.access.topics_in(&mirror.namespaces).await?;
         own.sort_by_key(|topic| topic.id);
@@ -110,7 +110,7 @@ impl Plan {
                 None => Fate::Deleted,
             };
             let place = mirror.namespaces.iter().position(|name| name == topic.name.namespace());
-            let phase = standing.phases[place.expect("a topic of these namespaces")];
+            let phase = snapshot.phases[place.expect("a topic of these namespaces")];
             topics.insert(topic.id, TopicPlan { topic, phase, fate, segments: Vec::new() });
         }
 

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 const FETCH_BYTES_MAX: u64 = 8 << 20;
 
-pub(crate) struct Pace(Mutex<State>);
+pub(crate) struct Throttle(Mutex<State>);
 
 struct State {
     /// 0: no limit.
@@ -16,13 +16,13 @@ struct State {
     free_at: Instant,
 }
 
-impl Default for Pace {
+impl Default for Throttle {
     fn default() -> Self {
         Self(Mutex::new(State { bytes_per_second: 0, free_at: Instant::now() }))
     }
 }
 
-impl Pace {
+impl Throttle {
     /// This broker's part of the limit is its part of the segments.
     pub(crate) fn share(&self, bytes_per_second: u64, here: usize, all: usize) {
         self.0.lock().bytes_per_second =
@@ -55,12 +55,13 @@ mod tests {
 
     #[test]
     fn all_leaders_share_one_limit_and_idle_time_is_not_saved_up() {
-        let (pace, start, second) = (Pace::default(), Instant::now(), Duration::from_secs(1));
-        pace.share(3_000, 2, 6);
-        pace.charge(1_000, start);
-        pace.charge(2_000, start);
-        assert_eq!(pace.0.lock().free_at, start + second * 3);
-        pace.charge(1_000, start + second * 60);
-        assert_eq!(pace.0.lock().free_at, start + second * 61);
+        let (throttle, start, second) =
+            (Throttle::default(), Instant::now(), Duration::from_secs(1));
+        throttle.share(3_000, 2, 6);
+        throttle.charge(1_000, start);
+        throttle.charge(2_000, start);
+        assert_eq!(throttle.0.lock().free_at, start + second * 3);
+        throttle.charge(1_000, start + second * 60);
+        assert_eq!(throttle.0.lock().free_at, start + second * 61);
     }
 }
