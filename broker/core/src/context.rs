@@ -210,12 +210,27 @@ impl Context {
         }
     }
 
+    /// A standby that needs a fail-back copies nothing, so it also ends the streams that only read (SB12).
+    fn check_stream(&self, connection: &Connection) -> Result<(), Refusal> {
+        self.check_admitted_writable(connection, false)?;
+        let (pairings, pass) = (self.catalog.pairings(), connection.pass());
+        if pairings.is_empty() || pass.is_mirror || pass.is_internal {
+            return Ok(());
+        }
+        let needs = pass.needs.lock();
+        needs
+            .iter()
+            .filter_map(|(_, scope)| scope.namespace())
+            .filter(|name| pairings.get(name).is_some_and(|it| it.needs_fail_back))
+            .try_for_each(|name| pairings.check_writable(name))
+    }
+
     /// Resolves when a stream would no longer be admitted.
     async fn lapsed(&self, connection: &Connection) -> Refusal {
         let standby = tokio::select! {
             biased;
             why = self.authorizer.lapsed(connection.pass()) => return why,
-            why = self.until_standby(|| self.check_admitted_writable(connection, false)) => why,
+            why = self.until_standby(|| self.check_stream(connection)) => why,
         };
         sleep(STANDBY_GRACE).await;
         standby

@@ -224,11 +224,20 @@ pub(super) struct Compacted {
 /// Determines the start and the mode of a reader.
 ///
 /// # Errors
-/// As [`offset_of`].
+/// As [`offset_of`]; STANDBY for an offset that a copy has not reached, since a start at its end would repeat messages.
 pub(super) async fn begin(
     segment: &Segment,
     open: &OpenConsume,
 ) -> Result<(u64, Option<Compacted>), Refusal> {
+    if let Some(Place::Offset(offset)) = open.reader.and_then(|from| from.from)
+        && segment.is_standby()
+        && offset > segment.ledger().next_offset().0
+    {
+        let message = format!(
+            "this standby has not copied offset {offset}: use the other cluster, or try again"
+        );
+        return Err(Refusal::new(Reason::Standby, message));
+    }
     if open.compacted {
         let (next, since) = compacted_from(segment, open.reader).await?;
         return Ok((next, Some(Compacted { since })));

@@ -453,7 +453,9 @@ impl Machine {
             };
             self.decide(txn, decision, now_ms);
         }
-        let dropped = self.was_dropped(txn).then_some(Decision::Abort(AbortReason::Recovery));
+        // The other cluster of a mirror may have committed it.
+        let is_dropped = self.was_dropped(txn) && !(commit && self.is_paired);
+        let dropped = is_dropped.then_some(Decision::Abort(AbortReason::Recovery));
         check_outcome(txn, self.decision(txn).or(dropped).ok_or_else(|| unknown(txn))?, commit)?;
         Ok(done(self.last_record(txn)))
     }

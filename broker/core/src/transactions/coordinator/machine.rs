@@ -70,6 +70,8 @@ pub(super) struct Machine {
     pub state: State,
     /// The id of the next transaction.
     pub next: TxnId,
+    /// A call may name a transaction of another cluster.
+    pub is_paired: bool,
     pub events: VecDeque<Event>,
     queue: VecDeque<CoordinatorRecord>,
     /// The numbers of the last record that was queued, that was put into a batch, and that is stored.
@@ -102,6 +104,7 @@ impl Machine {
         let mut this = Self {
             state: log.state,
             next: first,
+            is_paired: false,
             events: VecDeque::new(),
             queue: VecDeque::new(),
             queued: 0,

@@ -7,6 +7,7 @@
 //! machine               decisions and snapshots     │ pure
 //! state, ids, outcomes  the contents of the log     ┘
 //! log                   replays and appends
+//! paired                clients that come from another cluster
 //! restored              the transactions that a restore keeps open
 //! task                  the loop: one write serves all calls that wait
 //! ```
@@ -19,6 +20,7 @@ mod leases;
 mod log;
 mod machine;
 mod outcomes;
+mod paired;
 pub(crate) mod restored;
 mod state;
 mod task;

@@ -246,6 +246,9 @@ impl Serving {
     fn handle(&mut self, asked: Asked, since: Instant) {
         // A caller that has given up may have gone on to its next transaction.
         if !asked.reply.is_closed() {
+            if !self.context.catalog.pairings().is_empty() {
+                self.machine.follow_pairings(&self.context.catalog, &asked.call);
+            }
             let step = self.machine.handle(&asked.call, self.context.catalog.now_ms());
             let ending = self.machine.releases_acks(&asked.call);
             let ending = ending.filter(|_| since.elapsed() < RELEASE_WAIT_MAX);

@@ -1,0 +1,110 @@
+//! Clients that come from the other cluster of a mirror, whose coordinators are not copied (SB12).
+
+use geminga_proto::{
+    internal::v1::{
+        CoordinatorRequest,
+        coordinator_request::{Begin, Kind},
+        transaction_call::Call,
+    },
+    names::NamespaceName,
+    storage::v1::coordinator_record::{Kind as Record, TransactionalId},
+};
+
+use super::machine::Machine;
+use crate::catalog::Catalog;
+
+impl Machine {
+    /// Precedes each call in a cluster that has a pairing.
+    pub(super) fn follow_pairings(&mut self, catalog: &Catalog, call: &Call) {
+        self.pair(catalog.lowest_producer_id());
+        if let Call::Request(CoordinatorRequest { kind: Some(Kind::Begin(begin)), .. }) = call
+            && let Ok(namespace) = NamespaceName::parse(&begin.namespace)
+            && let Some(pairing) = catalog.pairings().get(&namespace)
+        {
+            self.adopt_holder(begin, pairing.writable_since_ms, catalog.now_ms());
+        }
+    }
+
+    /// Counts transactions from a point of this cluster's own, below 2^32, since some protocols carry only 33 bits.
+    fn pair(&mut self, first_id: u64) {
+        self.is_paired = true;
+        self.next.counter = self.next.counter.max(first_id >> 21);
+    }
+
+    /// An id that was not used since its namespace became writable takes its holder's epoch, like a forgotten one.
+    fn adopt_holder(&mut self, begin: &Begin, writable_since_ms: u64, now_ms: u64) {
+        if let Some(epoch) = begin.held_epoch
+            && let Some(id) = self.state.ids.get(&begin.namespace, &begin.transactional_id)
+            && id.used_at_ms < writable_since_ms
+            && self.state.live_of(&id).is_none()
+        {
+            let epoch = epoch.min(u64::MAX / 2);
+            self.log(Record::Id(TransactionalId { epoch, used_at_ms: now_ms, ..id }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_proto::{
+        ids::Epoch,
+        internal::v1::{TransactionRef, coordinator_request::End, transaction_ref::By},
+        reason::Reason,
+        txn::TxnId,
+    };
+
+    use super::{
+        super::{calls::Step, machine::Replayed},
+        *,
+    };
+
+    fn start(epoch: u64, range: u64) -> Machine {
+        let first = TxnId { coordinator: 3, generation: 0, epoch: Epoch(epoch), counter: 1 };
+        let mut machine = Machine::new(Replayed::default(), first, 1 << 30, 1);
+        machine.pair(range << 32);
+        machine
+    }
+
+    fn call(machine: &mut Machine, kind: Kind) -> Result<(), Reason> {
+        let request = CoordinatorRequest { kind: Some(kind), open_max: 9, ..Default::default() };
+        let Step::Answer(result, _) = machine.handle(&Call::Request(request), 20) else {
+            panic!("nothing waits")
+        };
+        result.map(drop).map_err(|refusal| refusal.reason)
+    }
+
+    #[test]
+    fn a_commit_from_the_other_cluster_ends_nothing_and_is_not_called_aborted() {
+        let theirs = TransactionRef { by: Some(By::Txn(start(1, 7).next.to_bytes())) };
+        for epoch in [1, 2] {
+            let machine = &mut start(epoch, 8);
+            let begin = Begin { timeout_ms: 60_000, ..Begin::default() };
+            call(machine, Kind::Begin(begin)).expect("begun");
+            let end = End { transaction: Some(theirs.clone()), commit: true };
+            assert_eq!(call(machine, Kind::End(end)), Err(Reason::TxnUnknown));
+        }
+    }
+
+    #[test]
+    fn the_first_holder_from_the_other_cluster_keeps_its_id_and_fences_the_rest() {
+        let machine = &mut start(1, 7);
+        let (namespace, name) = ("a/b".to_owned(), "job".to_owned());
+        machine.log(Record::Id(TransactionalId {
+            namespace,
+            name,
+            epoch: 5,
+            ..Default::default()
+        }));
+        for (epoch, expected) in [(2, Ok(())), (5, Err(Reason::TxnFenced))] {
+            let begin = Begin {
+                namespace: "a/b".into(),
+                transactional_id: "job".into(),
+                held_epoch: Some(epoch),
+                timeout_ms: 60_000,
+                held: false,
+            };
+            machine.adopt_holder(&begin, 10, 20);
+            assert_eq!(call(machine, Kind::Begin(begin)), expected);
+        }
+    }
+}
