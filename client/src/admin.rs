@@ -70,7 +70,8 @@ impl Attempts {
         // With a pause, SHUTTING_DOWN says that the broker stops or has stepped aside.
         let is_sent_on =
             error.reason() == Some(Reason::ShuttingDown) && error.retry_after().is_some();
-        (is_sent_on || error.reason() == Some(Reason::MetadataUnavailable))
+        (is_sent_on
+            || matches!(error.reason(), Some(Reason::MetadataUnavailable | Reason::Standby)))
             && self.left > 0
             && Instant::now() + self.began_at.elapsed() < self.deadline
     }

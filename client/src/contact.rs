@@ -135,7 +135,13 @@ impl Contact {
         }
         let cannot_work = Status::from_header_map(headers).is_some_and(|status| {
             let reason = Error::from(status).reason();
-            matches!(reason, None | Some(Reason::MetadataUnavailable | Reason::ShuttingDown))
+            if reason == Some(Reason::Standby) {
+                self.dialer.on_standby();
+            }
+            matches!(
+                reason,
+                None | Some(Reason::MetadataUnavailable | Reason::ShuttingDown | Reason::Standby)
+            )
         });
         self.has_refused.fetch_or(cannot_work, Ordering::Relaxed);
         if cannot_work {

@@ -63,6 +63,8 @@ struct Servers {
     shunned: Mutex<BTreeMap<Address, Instant>>,
     /// The servers that were recently left for a refusal, and when.
     left: Mutex<BTreeMap<Address, Instant>>,
+    /// When a server last answered `STANDBY`.
+    standby_at: Mutex<Option<Instant>>,
 }
 
 /// Parses one or more addresses, separated by commas.
@@ -182,12 +184,19 @@ impl Dialer {
         true
     }
 
+    /// Leaves the owners out for a while, since only a configured address can lead to the other cluster.
+    pub(crate) fn on_standby(&self) {
+        *self.0.standby_at.lock() = Some(Instant::now());
+    }
+
     /// The servers in the order in which a new connection tries them.
     fn candidates(&self, owners: Vec<Address>) -> Vec<Address> {
         let addresses = &self.0.addresses;
         let mut servers = addresses.clone();
         servers.rotate_left(self.0.next.fetch_add(1, Ordering::Relaxed) % addresses.len());
-        servers.extend(owners.into_iter().filter(|owner| !addresses.contains(owner)));
+        if self.0.standby_at.lock().is_none_or(|at| at.elapsed() >= SHUNNED_FOR) {
+            servers.extend(owners.into_iter().filter(|owner| !addresses.contains(owner)));
+        }
         let (shunned, now) = (self.0.shunned.lock(), Instant::now());
         servers.sort_by_key(|server| shunned.get(server).copied().filter(|until| *until > now));
         servers.truncate(addresses.len() + OWNERS_MAX);

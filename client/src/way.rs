@@ -15,8 +15,8 @@ use crate::error::Error;
 const DOUBT_MAX: Duration = Duration::from_millis(300);
 
 /// A stream is opened at the owner that a refusal or the layout names, else at the configured server. When a named owner cannot be
-/// dialed, has no metadata store, or another cluster answers there, the configured server is asked to relay: behind a load balancer
-/// or a mapped port the owners' own addresses mean nothing.
+/// dialed, has no metadata store, is on standby, or another cluster answers there, the configured server is asked to relay: behind a
+/// load balancer or a mapped port the owners' own addresses mean nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Way {
     owner: Option<String>,
@@ -58,7 +58,7 @@ impl Way {
         let moved = self.doubt_ends.take().is_some();
         self.owner = error.owner().map(ToOwned::to_owned).filter(|_| !moved);
         let is_unusable = matches!(error, Error::Unavailable(_))
-            || error.reason() == Some(Reason::MetadataUnavailable);
+            || matches!(error.reason(), Some(Reason::MetadataUnavailable | Reason::Standby));
         let only_relays = self.direct == Some(false);
         // A client that has lost its relay needs another one.
         let needs_relay = self.went_to.is_some() || (only_relays && self.is_heard);

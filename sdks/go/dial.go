@@ -34,6 +34,8 @@ type dialer struct {
 	// tls is nil for plain text.
 	tls                       *tls.Config
 	caFile, certFile, keyFile string
+	// standbyAt is the instant at which a server last answered STANDBY; 0: never.
+	standbyAt atomic.Int64
 
 	mu sync.Mutex
 	// failedAt has the shunned servers; one counts as failed from its dial until it answers. leftAt has those left for a refusal.
@@ -103,6 +105,9 @@ func (d *dialer) keyPair() (tls.Certificate, error) {
 
 // candidates are the servers in the order in which a new connection tries them: last those that have failed most recently.
 func (d *dialer) candidates(owners []string) []string {
+	if at := instant(d.standbyAt.Load()); at != 0 && monotonic().since(at) < shunnedFor {
+		owners = nil // only a configured address can lead to the other cluster
+	}
 	servers := slices.Clone(d.servers)
 	for _, owner := range owners {
 		if !slices.Contains(servers, owner) {

@@ -250,7 +250,12 @@ func printable(text string) string {
 
 // cannotWork reports whether another server may do better than the one of this error.
 func (e *Error) cannotWork() bool {
-	return e.Kind == ErrUnavailable || e.Reason == ReasonShuttingDown || e.Reason == ReasonMetadataUnavailable
+	return e.Kind == ErrUnavailable || e.Reason == ReasonShuttingDown || e.cannotWrite()
+}
+
+// cannotWrite reports whether the server runs, but lacks its metadata store or is on standby. All others may say the same.
+func (e *Error) cannotWrite() bool {
+	return e.Reason == ReasonMetadataUnavailable || e.Reason == ReasonStandby
 }
 
 // needsOperator reports whether retries fail until an operator has fixed the cause.

@@ -250,8 +250,11 @@ func (p *pool) explain(c *conn, failed error) *Error {
 	if stranger {
 		err = failure(ErrUnavailable, "the peer speaks HTTP but not gRPC: %s", err.Message)
 	}
+	if err.Reason == ReasonStandby {
+		p.dialer.standbyAt.Store(int64(monotonic()))
+	}
 	leaves := err.cannotWork()
-	if w := c.wire.Load(); w != nil && err.Reason == ReasonMetadataUnavailable {
+	if w := c.wire.Load(); w != nil && err.cannotWrite() {
 		leaves = c.to.owner == "" && p.dialer.leaves(w.server)
 	}
 	if leaves {

@@ -97,7 +97,7 @@ func (c *Client) callOnce(ctx context.Context, method string, request, reply pro
 		reached, err := c.pool.invoke(limited, method, request, reply)
 		// With a pause, SHUTTING_DOWN says that the broker stops or has stepped aside.
 		isSentOn := err != nil && err.Reason == ReasonShuttingDown && err.RetryAfter > 0
-		isFinal := err == nil || (reached && (actsTwice(request) || (!isSentOn && err.Reason != ReasonMetadataUnavailable)))
+		isFinal := err == nil || (reached && (actsTwice(request) || (!isSentOn && !err.cannotWrite())))
 		// The next server needs as much time as this one took, or its timeout would hide this answer.
 		if deadline, _ := limited.Deadline(); reached && time.Until(deadline) < monotonic().since(began) {
 			isFinal = true

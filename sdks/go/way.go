@@ -11,7 +11,7 @@ import (
 const doubtMax = 300 * time.Millisecond
 
 // way decides where a segment's next stream is opened: at the owner that a refusal or the layout names, else at a configured server.
-// That one is asked to relay where an owner cannot be dialled, has no metadata store, or another cluster answers there.
+// That one is asked to relay where an owner cannot be dialled, cannot write, or another cluster answers there.
 type way struct {
 	// named is the owner by the last refusal or GoAway, known the one by the layout.
 	named, known string
@@ -48,7 +48,7 @@ func (w *way) broken(err *Error) (moved bool) {
 	}
 	// A client that has lost its relay needs another one.
 	needsRelay := w.wentTo != "" || (w.onlyRelays() && w.isHeard)
-	w.named, w.relayNext = err.owner(), needsRelay && (err.Kind == ErrUnavailable || err.Reason == ReasonMetadataUnavailable)
+	w.named, w.relayNext = err.owner(), needsRelay && (err.Kind == ErrUnavailable || err.cannotWrite())
 	return false
 }
 

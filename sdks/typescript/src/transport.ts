@@ -187,7 +187,7 @@ export class Transport {
       const isAnswer = error instanceof RefusedError;
       if (
         !isAnswer ||
-        ["SHUTTING_DOWN", "METADATA_UNAVAILABLE", "NEWER_VERSION"].includes(error.reason) ||
+        ["SHUTTING_DOWN", "METADATA_UNAVAILABLE", "NEWER_VERSION", "STANDBY"].includes(error.reason) ||
         error.details.feature_level
       ) {
         this.#avoid(connection);

@@ -115,7 +115,8 @@ pub(super) async fn an_admin_call_goes_past_servers_that_close_freeze_or_refuse(
     let working = refusing(Reason::TenantNotFound).await;
     let (closing, frozen) = (Host::start().await, Host::before(&cut_off).await);
     frozen.set_frozen(true);
-    for first in [&closing.address, &frozen.address, &cut_off, &aside] {
+    let standby = refusing(Reason::Standby).await;
+    for first in [&closing.address, &frozen.address, &cut_off, &aside, &standby] {
         let sdk = connect(language, &[first, &working]).await;
         let created = sdk.ask("create_topic", json!({"topic": TOPIC, "segments": 1}));
         assert_eq!(created.reason().await, "TENANT_NOT_FOUND");
@@ -287,6 +288,31 @@ pub(super) async fn an_owner_of_the_same_cluster_replaces_the_only_configured_se
     let sought = seek(&sdk);
     answers_seek(&owner, Ok(())).await;
     sought.ok().await;
+}
+
+pub(super) async fn a_standby_is_left_for_the_configured_address_and_not_for_its_owners(
+    language: Language,
+) {
+    let of_east = |owner| WatchReply { cluster: "east".into(), ..layout(1, owner) };
+    let owner = Server::showing(of_east(None)).await;
+    let east = Server::showing(of_east(Some(owner.address.as_str()))).await;
+    let (west, balancer) = (Server::start().await, Host::before(&east.address).await);
+    let sdk = Sdk::at(language, &balancer.address).await;
+    let producer = one_by_one(&sdk, json!({})).await;
+    let sent = sdk.send(producer, "a");
+    let mut call = owner.publish_from(0).await;
+    stores(&mut call, sent, "a", 0).await;
+    let sought = seek(&sdk);
+    let (_, reply) = east.call().await;
+    balancer.lead_to(&west.address);
+    assert!(reply.send(Err(refusal(Reason::Standby, None))).is_ok());
+    answers_seek(&west, Ok(())).await;
+    sought.ok().await;
+    // The layout still names the old owner.
+    let sent = sdk.send(producer, "b");
+    batch_of(&mut call, "b").await;
+    call.end(refusal(Reason::Standby, None)).await;
+    stores(&mut west.publish_from(1).await, sent, "b", 1).await;
 }
 
 pub(super) async fn a_silent_server_is_kept_while_no_other_answers(language: Language) {

@@ -22,6 +22,7 @@ mod schemas;
 mod script;
 mod served;
 mod splitting;
+mod standby;
 mod suspects;
 mod transactions;
 mod workers;
@@ -148,6 +149,7 @@ rows! {
         a_silent_server_is_kept_while_no_other_answers,
         a_late_answer_gives_the_server_more_time,
         a_relay_that_leaves_the_window_full_is_kept,
+        a_standby_is_left_for_the_configured_address_and_not_for_its_owners,
     }
     Script growing {
         keys_use_the_kafka_partitioner_if_the_layout_says_so,
@@ -255,6 +257,11 @@ rows! {
         a_message_that_kills_or_fails_its_batches_is_the_only_dead_letter + thin,
         a_batch_ends_at_the_barrier_of_a_split + thin,
         a_batch_does_not_wait_until_its_message_expires + thin,
+    }
+    Standalone standby {
+        switches_behind_a_load_balancer_lose_nothing_and_store_nothing_twice + thin,
+        a_switch_is_followed_through_a_list_of_both_clusters + thin,
+        a_forced_promotion_is_followed_by_clients_that_were_ahead_of_the_copy + thin,
     }
     Cluster handlers {
         a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,

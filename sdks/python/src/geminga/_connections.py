@@ -21,7 +21,7 @@ from ._runtime import runtime
 from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
 from .admin.v1.admin_pb2 import SplitSegmentRequest
-from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Unauthenticated
+from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Standby, Unauthenticated
 
 R = TypeVar("R", bound=Proto)
 
@@ -233,7 +233,9 @@ class Connections:
         """After such an error the next attempt dials anew: at another server, with the certificate of the moment."""
         if connection.retired or isinstance(error, Interrupted):
             return
-        if isinstance(error, MetadataUnavailable):
+        if isinstance(error, Standby):
+            self.servers.standby_at = monotonic()
+        if isinstance(error, MetadataUnavailable | Standby):
             if connection.for_owner or not self.servers.leaves(connection.to, monotonic()):
                 return
         elif isinstance(error, Moved) and not connection.for_owner:

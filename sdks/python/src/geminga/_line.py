@@ -22,7 +22,7 @@ from ._runtime import runtime
 from ._status import owner_of, retry_after
 from ._stream import Owner, Stream
 from ._way import Way
-from .reasons import MetadataUnavailable, UnexpectedFrame
+from .reasons import MetadataUnavailable, Standby, UnexpectedFrame
 from .v1.common_pb2 import ROUTE_AUTO, ROUTE_RELAY, Route
 from .v1.publisher_pb2 import PublishReply
 from .v1.subscriber_pb2 import ConsumeReply
@@ -115,7 +115,7 @@ class Line(abc.ABC, Generic[R]):
         was_open = self.is_open
         self._drop_stream(error)
         self.layout.on_refused(error)
-        moved = self._way.on_broken(owner_of(error), isinstance(error, Unavailable | MetadataUnavailable))
+        moved = self._way.on_broken(owner_of(error), isinstance(error, Unavailable | MetadataUnavailable | Standby))
         self._retry_at = now if moved else now + self.backoff.pause(retry_after(error))
         runtime.log(logging.DEBUG, "the stream of segment %d broke: %s", self.segment, error)
         self.on_failed(error, was_open, self._retry_at)

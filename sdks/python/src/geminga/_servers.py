@@ -17,12 +17,16 @@ class Servers:
 
     def __init__(self, configured: Sequence[Address]) -> None:
         self.configured = configured
+        self.standby_at = -inf
+        """When a server last answered STANDBY."""
         self._failed_at: dict[Address, float] = {}
         self._left_at: dict[Address, float] = {}
 
     def next(self, owners: Iterable[Address], now: float) -> Address:
         """`owners` are further brokers that are known to be of the same cluster."""
         self._failed_at = {server: at for server, at in self._failed_at.items() if now < at + _SHUNNED_FOR}
+        if now < self.standby_at + _SHUNNED_FOR:
+            owners = ()  # only a configured address can lead to the other cluster
         chosen = min([*self.configured, *owners], key=lambda server: self._failed_at.get(server, -inf))
         self.shun(chosen, now)
         return chosen

@@ -8,7 +8,7 @@ _DOUBT_MAX = 0.3
 class Way:
     """To the owner that a refusal or the layout names, else to a configured server.
 
-    Where a named owner cannot be dialled, has no metadata store, or another cluster answers there, the configured
+    Where a named owner cannot be dialled, cannot write, or another cluster answers there, the configured
     server is asked to relay.
     """
 

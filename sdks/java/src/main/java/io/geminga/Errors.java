@@ -95,7 +95,7 @@ final class Errors {
 
     /** Returns whether another server may do better. */
     static boolean blamesServer(GemingaException error) {
-        return error instanceof Unavailable || error instanceof Indeterminate || isTooOld(error)
+        return error instanceof Unavailable || error instanceof Indeterminate || isTooOld(error) || error.is(Reason.STANDBY)
                 || error.is(Reason.SHUTTING_DOWN) || error.is(Reason.METADATA_UNAVAILABLE) || error.is(Reason.NEWER_VERSION);
     }
 
