@@ -219,12 +219,6 @@ impl EntryCopier {
         self.0.next_offset()
     }
 
-    /// As [`Copier::is_current`].
-    #[must_use]
-    pub fn is_current(&self) -> bool {
-        self.0.is_current()
-    }
-
     /// The durable end, with the last batch before it.
     ///
     /// # Errors
