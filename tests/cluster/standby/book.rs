@@ -1,4 +1,4 @@
-//! What the applications of one topic saw, and the rules for it. Each value is sent once.
+//! The history that the applications of one topic saw, and the rules for it. Each value is sent once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
