@@ -146,6 +146,8 @@ pub struct Core<B> {
     drops: Drops,
     split_barrier: SplitBarrier,
     delivered: DeliveredOffsets,
+    /// See [`Self::on_cuts`].
+    cuts: Box<[(u64, u64)]>,
     /// The stopped consumer whose messages have begun to return.
     returning: Option<u64>,
     /// The next delivery waits for the rest of them, or for a higher bound.
@@ -203,6 +205,7 @@ impl<B: Batch> Core<B> {
             drops: Drops::default(),
             split_barrier: SplitBarrier::Absent,
             delivered: DeliveredOffsets::default(),
+            cuts: Box::default(),
             returning: None,
             awaits_record: false,
             out: Outgoing::new(),

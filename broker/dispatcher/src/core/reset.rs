@@ -40,5 +40,26 @@ impl<B: Batch> Core<B> {
         self.out.forget_leases();
         self.records.was_reset();
         self.close_split_barrier();
+        self.drop_cuts();
+    }
+
+    /// Names half-open runs of offsets that have no messages. They are settled without a read, now and after each seek.
+    pub fn on_cuts(&mut self, cuts: Box<[(u64, u64)]>) {
+        self.cuts = cuts;
+        self.drop_cuts();
+    }
+
+    fn drop_cuts(&mut self) {
+        let fresh =
+            |cut: &(u64, u64)| self.offsets.fresh(cut.0.max(self.offsets.frontier()), cut.1);
+        let runs: Vec<(u64, u64)> = self.cuts.iter().flat_map(fresh).collect();
+        if runs.is_empty() || self.records.resetting() {
+            return;
+        }
+        for &(start, end) in &runs {
+            self.put(start, end, Some(State::Dropped));
+        }
+        self.record(What::Gone(runs.clone()), Change::Accept(runs));
+        self.skip_settled();
     }
 }

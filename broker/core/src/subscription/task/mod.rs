@@ -46,7 +46,7 @@ use std::{
     time::Duration,
 };
 
-use geminga_managed_ledger::{ManagedLedger, SettleError};
+use geminga_managed_ledger::{ManagedLedger, SettleError, list};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     internal::v1::Waiting,
@@ -243,6 +243,7 @@ impl Dispatcher {
             core.on_parent(ledger.is_barrier_open(subscription.id));
         }
         core.on_rules(rules(&subscription.queue, subscription.filters_on_demand()));
+        core.on_cuts(list::cuts(ledger.role()).map(|cut| (cut.offset, cut.next_offset)).collect());
         look_at_runs(&mut core, ledger, subscription.id);
         seen.lock().idle_before = segment.take_idle_time(subscription.id);
         let (inbox, began) = (Inbox::default(), Instant::now());

@@ -210,6 +210,24 @@ fn the_highest_level_comes_first_also_after_a_requeue_or_a_seek() {
 }
 
 #[test]
+fn a_cut_is_no_part_of_the_length_also_after_a_seek() {
+    let mut run = Run::new(Rules::default());
+    for count in [2, 5, 1] {
+        run.append(count);
+    }
+    run.core.on_cuts([(2, 7)].into());
+    assert_eq!((run.core.length().messages, run.core.length().held), (3, 0));
+    for (to, expected) in [(0, vec![0, 1, 7]), (4, vec![7]), (8, vec![]), (1, vec![1, 7])] {
+        run.settled.insert(0, to);
+        run.core.reset(to);
+        run.work();
+        assert_eq!(run.core.length().messages, expected.len() as u64);
+        assert!(run.settled.next_outside(2) >= 7);
+        assert_eq!(run.take(10), expected);
+    }
+}
+
+#[test]
 fn an_urgent_message_with_a_delay_waits_and_then_overtakes() {
     let mut run = Run::new(Rules { priority_max: 31, ..Rules::default() });
     run.log.append(6, 300, vec![0, 0, 0, 1_500, 0, 0], None);
