@@ -38,7 +38,11 @@ fn service(client: &Client) -> HalfMessagesClient<Channel> {
     HalfMessagesClient::new(client.channel.clone())
 }
 
-async fn prepare(client: &Client, message: Message, check_after_ms: u64) -> Result<String, Status> {
+pub(crate) async fn prepare(
+    client: &Client,
+    message: Message,
+    check_after_ms: u64,
+) -> Result<String, Status> {
     let request =
         PrepareHalfRequest { topic: TOPIC.into(), message: Some(message), check_after_ms };
     Ok(service(client).prepare(request).await?.into_inner().id)

@@ -92,7 +92,7 @@ fn full(shared: &SharedContext, segment: &Segment) -> Option<Full> {
     let (ledger, most) = (segment.ledger(), shared.config.limits.half_bytes_max);
     let open = ledger.backlog_of(half::CHECK_ID).filter(|open| open.bytes >= most)?;
     let oldest = ledger.settled(half::CHECK_ID)?.0.0;
-    let retained = ledger.next_offset().0.saturating_sub(oldest);
+    let retained = ledger.backlog(Offset(oldest)).messages;
     Some(Full { oldest, is_pinned: open.messages * 2 <= retained })
 }
 

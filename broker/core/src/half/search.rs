@@ -61,7 +61,8 @@ async fn scan(segment: &Segment, runs: Vec<(u64, u64)>, most: u32) -> Result<Sca
             for batch in batches.into_iter().take(wanted as usize) {
                 let offset = batch.base_offset.0;
                 (at, left, bytes) = (batch.end().0, left - 1, bytes + batch.payload.len());
-                if batch.is_aborted() {
+                // A mirror copies an aborted batch as a gap.
+                if batch.is_stand_in() {
                     scanned.aborted.push((offset, at));
                 } else if offset < end && !batch.payload.is_empty() {
                     // A restore marks lost messages with a batch without a payload.

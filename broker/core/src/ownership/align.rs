@@ -156,6 +156,5 @@ async fn store_role(
         tracing::warn!(%topic, segment, phase, %error, "failed to change a segment's role; will retry");
         return Err(loading(id));
     }
-    tracing::info!(%topic, segment, phase, is_standby = pairing.is_standby, "segment changed its role");
     Ok(())
 }

@@ -22,10 +22,11 @@ use crate::{in_words, store};
 
 const ALIGN_TIME: Duration = Duration::from_secs(10);
 const OBSTACLE: &str = "a promotion leaves uncopied messages at the source: switch if the source works, or else promote by force";
-const WARNINGS: [&str; 3] = [
+const WARNINGS: [&str; 4] = [
     "both clusters may be writable until this one reaches the other: move all clients here",
     "messages above the ends here stay at the old source, where a fail-back saves them",
     "acknowledged messages may come again, a transaction or fan-out may be torn, and a recall may be undone",
+    "a subscription or a group's first commit from the time of the lag may be missing, and consumers that start at `latest` would then skip messages: set their position before they connect",
 ];
 
 #[boxed]

@@ -10,6 +10,7 @@ use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     internal::v1::SegmentState,
     names::TopicName,
+    reason::Reason,
     storage::v1::{pairing::Term, segment_role::Cut},
     v1::{DoneRequest, Message, SendRequest, SubscriptionType, done_request::Reject},
 };
@@ -17,8 +18,8 @@ use geminga_runtime::clock::{Clock, SystemClock};
 
 use super::{NAMESPACE, Regions, force, owners::Side, switch};
 use crate::{
-    half::{commit, prepared},
-    harness::{Client, Cluster, eventually},
+    half::{commit, prepare, prepared},
+    harness::{Client, Cluster, eventually, refused},
     kafka::{Wire, listens},
     messages::{doing, done, message, receive_all, send, sending, subscribed},
     schemas::avro,
@@ -100,6 +101,18 @@ async fn a_copied_commit_of_a_half_message_counts_unless_its_message_was_cut() {
 }
 
 #[tokio::test]
+async fn a_cut_does_not_set_undecided_messages_aside() {
+    let cluster = Cluster::start_with(|config| config.limits.half_bytes_max = 10_000).await;
+    let (side, large) = (Side::of(&cluster, 1).await, "x".repeat(2_000));
+    for _ in 0..5 {
+        prepared(&side.client, &large).await;
+    }
+    side.promote_by_force().await;
+    let client = cluster.client().await;
+    assert_eq!(refused(prepare(&client, message("k", large), 0).await), Reason::BacklogQuota);
+}
+
+#[tokio::test]
 async fn a_group_whose_commit_was_not_copied_begins_at_the_earliest_offset() {
     let cluster = Cluster::start_with(listens).await;
     let side = Side::of(&cluster, 1).await;
@@ -117,7 +130,8 @@ async fn a_forced_promotion_keeps_the_copied_schemas_and_skips_ids() {
     let east = regions.east.client().await;
     let first = east.register(NAMESPACE, "a", avro(r#""int""#)).await.unwrap();
     regions.pair().await;
-    force(&regions.west).await;
+    let report = force(&regions.west).await;
+    assert!(report.warnings.iter().any(|one| one.contains("first commit")), "{report:?}");
     let west = regions.west.client().await;
     let register = async || west.register(NAMESPACE, "b", avro(r#""long""#)).await;
     eventually("it is writable", async || register().await.is_ok()).await;
