@@ -212,13 +212,11 @@ impl ManagedLedger {
         Ok(FollowedEntries { error, is_diverged: true, ..reply })
     }
 
-    /// The offsets that a copy which had begun gets as gaps because of a trim. A compacted view lacks only its old tombstones.
+    /// The offsets that a copy gets as gaps because of a trim. A compacted view lacks only its old tombstones.
     fn missed(&self, position: &FollowPosition, batches: &[StoredBatch]) -> u64 {
         let (stored, from) = (self.shared.view.list(), position.from);
-        let has_missed = match from < stored.compacted_to.0 {
-            true => from < stored.tombstones.from.0 && !position.last_batch.is_empty(),
-            false => from > 0 && list::cuts(self.role()).all(|cut| cut.next_offset != from),
-        };
+        let has_missed = from >= stored.compacted_to.0
+            || (from < stored.tombstones.from.0 && !position.last_batch.is_empty());
         let trimmed = batches.iter().filter(|one| has_missed && one.end() <= stored.first_offset);
         let gaps = trimmed.filter(|one| one.is_stand_in() && one.payload.is_empty());
         gaps.map(|gap| u64::from(gap.header.count)).sum()

@@ -15,7 +15,7 @@ use crate::{
     PublishError, Settlement, Start, TierPolicy, list::Stage,
 };
 
-fn quota(bytes: u64, backlog_action: BacklogAction) -> TierPolicy {
+pub(super) fn quota(bytes: u64, backlog_action: BacklogAction) -> TierPolicy {
     TierPolicy { backlog_quota_bytes: Some(bytes), backlog_action, ..TierPolicy::default() }
 }
 

@@ -1,7 +1,10 @@
 //! One segment in two clusters: roles, exported entries, cuts and the hold (SB2, SB3, SB8, SB9).
 
+use std::sync::atomic::Ordering;
+
 use geminga_metadata::{MetadataStore, Txn};
 use geminga_proto::{
+    FEATURE_LEVEL,
     ids::Offset,
     storage::v1::{Pairing, pairing::Term},
     txn::TxnOutcome::{Aborted, Committed},
@@ -12,13 +15,17 @@ use super::{
     compaction::{compact, keyed},
     harness::*,
     kafka::produce,
+    limits::{mixed, quota},
+    offload::{cold_world, eager},
     other_side::{Compression, said},
+    salvage::bring_back,
     transactions::join,
 };
 use crate::{
-    AlignError, CompactionPolicy, ManagedLedger, ManagedLedgers, ProducerIdentity, PublishBatch,
-    PublishError, ReadError, Settlement, Start, Status, TierPolicy, TimestampSought, copied_batch,
-    list::TERM_OFFSETS,
+    AlignError, BacklogAction, CompactionPolicy, ManagedLedger, ManagedLedgers, ProducerIdentity,
+    PublishBatch, PublishError, ReadError, Settlement, Start, Status, TierPolicy, TimestampSought,
+    copied_batch,
+    list::{Stage, TERM_OFFSETS},
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -284,6 +291,7 @@ async fn uncopied_ledgers_are_held_until_they_are_copied_or_too_old() {
     source.send_all(5..6).await;
     assert_eq!(copy.follow(&source).await, 2);
     assert_eq!(copy.offsets(false).await, [0, 1, 2, 5]);
+    assert_eq!(Side::new(true).await.follow(&source).await, 5, "an empty copy misses them too");
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,4 +314,88 @@ async fn a_copy_begins_with_the_view_and_its_compaction_revives_nothing() {
     copy.log.set_policy(TierPolicy { compaction, ..TierPolicy::default() });
     compact(&copy.log).await;
     assert_eq!(copy.offsets(true).await, [2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_exceeds_no_quota_and_is_not_counted_when_messages_expire() {
+    for action in [BacklogAction::Reject, BacklogAction::EvictOldest] {
+        let (_old, new) = forced().await;
+        new.log.create_cursor(SUB, Start::Earliest).await.expect("created");
+        new.log.settle(SUB, Settlement::UpTo(Offset(1))).await.expect("settled");
+        new.log.set_policy(TierPolicy { backlog_quota_ms: Some(HOUR_MS), ..quota(2_000, action) });
+        pass(60.0).await;
+        new.send_all(3..5).await;
+        pass(60.0).await;
+        assert_eq!((new.log.is_over_quota(), new.log.evicted(SUB)), (false, 0));
+
+        new.log.set_policy(TierPolicy { ttl_ms: Some(60_000), ..TierPolicy::default() });
+        new.world.clock.jump(100_000);
+        pass(120.0).await;
+        assert_eq!(new.log.mark_delete_next(SUB), Some(Offset(5 + TERM_OFFSETS)));
+        assert_eq!(new.log.evicted(SUB), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hidden_tail_stays_hidden_in_cold_storage_and_is_trimmed_with_its_cut() {
+    let ((world, cold), mut new) = (cold_world().await, Side::new(true).await);
+    let log = world.node().load().await;
+    let mut old = Side { world, log };
+    old.send_all(0..3).await;
+    new.follow(&old).await;
+    old.send_all(3..5).await;
+    new.turn(false, 1).await;
+    new.send_all(3..4).await;
+    old.turn(true, 1).await;
+    old.log.adopt_cuts(new.log.role()).await.expect("adopted");
+    old.reload().await;
+    old.follow(&new).await;
+    old.turn(false, 1).await;
+    old.log.set_policy(eager());
+    old.world.until_all(Stage::LedgerDeleted).await;
+    assert!(!cold.names().await.is_empty());
+    old.reload().await;
+    assert_eq!(old.offsets(false).await, [0, 1, 2, 3 + TERM_OFFSETS]);
+
+    old.log.set_policy(TierPolicy { deleted_below: Offset(3 + TERM_OFFSETS), ..eager() });
+    pass(60.0).await;
+    assert_eq!(old.world.list().await.first_offset, Offset(3 + TERM_OFFSETS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_finds_the_messages_behind_a_cut_and_counts_no_loss() {
+    let (_old, mut new) = forced().await;
+    let (backup, node) = (new.world.backup().await, new.world.node());
+    node.ledgers.feature_level().store(FEATURE_LEVEL, Ordering::Relaxed);
+    new.log = node.load().await;
+    new.send_all(3..4).await;
+    let world = new.world.restored(&backup).await;
+    let done = bring_back(&world, &[]).await.expect("restored");
+    assert_eq!((done.messages, done.lost_messages), (1, 0));
+    let log = world.node_with(|config| config.generation = 1).load().await;
+    assert_eq!(Side { world, log }.offsets(false).await, [0, 1, 2, 3 + TERM_OFFSETS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copied_delays_still_wait_after_a_switch_and_before_a_cut() {
+    for terms in [0, 1] {
+        let (source, mut copy) = (Side::new(false).await, Side::new(true).await);
+        source.log.create_cursor(SUB, Start::Earliest).await.expect("created");
+        let mut producer = Producer::named(&source.log, "p", 1).await;
+        let batch = mixed(&source.world, &mut producer, &[HOUR_MS, 0, HOUR_MS]);
+        source.log.publish(batch).await.expect("stored");
+        copy.round(&source, 1).await;
+        copy.turn(false, terms).await;
+        let mut producer = Producer::named(&copy.log, "p", 2).await;
+        copy.log.publish(mixed(&copy.world, &mut producer, &[HOUR_MS, 0])).await.expect("stored");
+
+        copy.log.set_policy(TierPolicy { ttl_ms: Some(60_000), ..TierPolicy::default() });
+        copy.world.clock.jump(100_000);
+        pass(120.0).await;
+        let (next, settled) = copy.log.settled(SUB).expect("a cursor");
+        let (waiting, last) =
+            (settled.gaps(next.0, copy.log.next_offset().0), 3 + terms * TERM_OFFSETS);
+        let waiting: Vec<u64> = waiting.flat_map(|(first, end)| first..end).take(9).collect();
+        assert_eq!(waiting, [0, 2, last], "only the others have expired");
+    }
 }

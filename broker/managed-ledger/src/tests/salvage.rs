@@ -84,7 +84,7 @@ async fn present(log: &ManagedLedger) -> Vec<(Offset, u64)> {
     all
 }
 
-async fn bring_back(world: &World, away: &[u32]) -> Result<Salvaged, SalvageError> {
+pub(super) async fn bring_back(world: &World, away: &[u32]) -> Result<Salvaged, SalvageError> {
     let salvage = salvage(world, away).await?;
     let (unlisted, without) = salvage.unlisted().await?;
     assert_eq!(without, 0);

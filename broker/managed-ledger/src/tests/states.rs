@@ -39,7 +39,7 @@ impl Side {
         node.ledgers.export_closed(&wanted, true, 0).await.expect("read").remove(0)
     }
 
-    async fn round(&mut self, source: &Self, round: u64) {
+    pub(super) async fn round(&mut self, source: &Self, round: u64) {
         let state = source.state(&[]).await;
         self.follow(source).await;
         self.log.store_state(self.log.role().phase, round, state.cursors).await.expect("stored");

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     mirror::{History, Mirror, diverged},
-    not_ready, segment_id,
+    not_ready, segment_id, status,
 };
 use crate::{DIVERGED, context::Changes, store, throttle::Throttle};
 
@@ -376,7 +376,7 @@ async fn append(
         }
     }
     if part.missed > 0 {
-        note_missed(mirror, id, part.missed).await?;
+        note_missed(mirror, id, part.missed, asked.last_batch.is_empty()).await?;
     }
     let bytes = part.entries.iter().map(|entry| entry.payload.len() as u64).sum();
     let messages = part.entries.iter().filter_map(messages_in).sum();
@@ -393,8 +393,17 @@ fn messages_in(entry: &Entry) -> Option<u64> {
 }
 
 #[boxed]
-async fn note_missed(mirror: &Mirror, id: SegmentId, offsets: u64) -> Result<(), Refusal> {
+async fn note_missed(
+    mirror: &Mirror,
+    id: SegmentId,
+    offsets: u64,
+    is_empty: bool,
+) -> Result<(), Refusal> {
     let (snapshot, topic, name) = (mirror.snapshot().await?, id.topic.0, mirror.in_words(id));
+    // The first round begins with what the source still has.
+    if is_empty && !status::has_complete_round(&snapshot.stored) {
+        return Ok(());
+    }
     tracing::warn!(
         mirror = mirror.name,
         segment = name,

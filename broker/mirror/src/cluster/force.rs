@@ -97,7 +97,7 @@ async fn report(
     term: Option<Term>,
 ) -> Result<PromoteMirrorResponse, Refusal> {
     let (stored, mut warnings) = (&snapshot.stored, Vec::from(WARNINGS.map(str::to_owned)));
-    if stored.round.complete_at_ms < stored.course.follows_since_ms.max(1) {
+    if !status::has_complete_round(stored) {
         warnings.push(
             "no round was complete, so older messages and whole topics may be missing too"
                 .to_owned(),

@@ -34,6 +34,10 @@ pub(crate) fn has_yielded(side: Side, snapshot: &Snapshot) -> bool {
         && !snapshot.has_source()
 }
 
+pub(crate) fn has_complete_round(stored: &StoredMirror) -> bool {
+    stored.round.complete_at_ms >= stored.course.follows_since_ms.max(1)
+}
+
 pub(crate) fn lag_ms(stored: &StoredMirror, at_ms: u64) -> u64 {
     let began_ms = stored.course.follows_since_ms.max(stored.definition.created_at_ms);
     at_ms.saturating_sub(stored.round.complete_at_ms.max(began_ms))
