@@ -117,7 +117,7 @@ impl<B: Batch> Core<B> {
 
     /// The offset from which no fresh message is delivered.
     pub(super) fn fresh_until(&self) -> u64 {
-        self.offsets.fresh_until(self.terms.limits().parked_messages_max)
+        self.offsets.fresh_until(self.terms.limits().parked_messages_max, &self.cuts)
     }
 
     /// A redelivery precedes all later messages, even while it is being read or is waiting.

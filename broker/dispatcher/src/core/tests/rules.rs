@@ -228,6 +228,20 @@ fn a_cut_is_no_part_of_the_length_also_after_a_seek() {
 }
 
 #[test]
+fn the_limit_on_waiting_retries_holds_before_a_cut() {
+    let mut run = Run::new(Rules::default());
+    for count in [1, 1, 1, 4, 1] {
+        run.append(count);
+    }
+    run.core.on_cuts([(3, 7)].into());
+    run.work();
+    run.core.on_pending_runs(1 << 30);
+    assert_eq!(run.take(10), [0]);
+    run.core.on_pending_runs(0);
+    assert_eq!(run.take(10), [1, 2, 7]);
+}
+
+#[test]
 fn an_urgent_message_with_a_delay_waits_and_then_overtakes() {
     let mut run = Run::new(Rules { priority_max: 31, ..Rules::default() });
     run.log.append(6, 300, vec![0, 0, 0, 1_500, 0, 0], None);

@@ -166,8 +166,17 @@ impl Offsets {
 
     /// The offset from which no fresh message is delivered. With ordered delivery, waiting messages come first. At the limit on
     /// out-of-order messages, nothing after the last of them is scanned; a fresh offset before their last run does not add to them.
-    pub(crate) fn fresh_until(&self, parked_max: u64) -> u64 {
-        let known = || self.states.end().max(self.settled.last().map_or(0, |run| run.0));
+    pub(crate) fn fresh_until(&self, parked_max: u64, cuts: &[(u64, u64)]) -> u64 {
+        let settled = || match self.settled.last() {
+            // The backlog before a cut is no hole that waits to be filled.
+            Some(last) if cuts.contains(&last) => {
+                let from = self.settled.next_outside(self.frontier);
+                let next = self.settled.within(from, u64::MAX).find(|run| !cuts.contains(run));
+                next.map_or(self.mark_delete + 1, |run| run.0)
+            }
+            last => last.map_or(0, |run| run.0),
+        };
+        let known = || self.states.end().max(settled());
         self.barrier().min(if self.full(parked_max) { known() } else { u64::MAX })
     }
 
