@@ -2,12 +2,12 @@
 
 use geminga_proto::{
     internal::v1::{
-        CoordinatorRequest,
-        coordinator_request::{Begin, Kind},
+        CoordinatorRequest, Holder,
+        coordinator_request::{Begin, Kind, Take},
         transaction_call::Call,
     },
     names::NamespaceName,
-    storage::v1::coordinator_record::{Kind as Record, TransactionalId},
+    storage::v1::coordinator_record::{Kind as Record, Producer, TransactionalId},
 };
 
 use super::machine::Machine;
@@ -17,11 +17,19 @@ impl Machine {
     /// Precedes each call in a cluster that has a pairing.
     pub(super) fn follow_pairings(&mut self, catalog: &Catalog, call: &Call) {
         self.pair(catalog.lowest_producer_id());
-        if let Call::Request(CoordinatorRequest { kind: Some(Kind::Begin(begin)), .. }) = call
-            && let Ok(namespace) = NamespaceName::parse(&begin.namespace)
-            && let Some(pairing) = catalog.pairings().get(&namespace)
-        {
-            self.adopt_holder(begin, pairing.writable_since_ms, catalog.now_ms());
+        let Call::Request(CoordinatorRequest { kind: Some(kind), .. }) = call else { return };
+        let since_ms = |namespace: &str| {
+            let name = NamespaceName::parse(namespace).ok();
+            name.and_then(|name| catalog.pairings().get(&name)).map_or(0, |it| it.writable_since_ms)
+        };
+        match kind {
+            Kind::Begin(begin) => {
+                self.adopt_holder(begin, since_ms(&begin.namespace), catalog.now_ms())
+            }
+            Kind::Take(Take { holder: Some(holder), resumes: true, .. }) => {
+                self.adopt_producer(holder, since_ms(&holder.namespace), catalog.now_ms());
+            }
+            _ => {}
         }
     }
 
@@ -40,6 +48,27 @@ impl Machine {
         {
             let epoch = epoch.min(u64::MAX / 2);
             self.log(Record::Id(TransactionalId { epoch, used_at_ms: now_ms, ..id }));
+        }
+    }
+
+    /// Such an id gets a new epoch for a producer whose id is from the other cluster.
+    fn adopt_producer(&mut self, holder: &Holder, writable_since_ms: u64, now_ms: u64) {
+        if let Some(id) = self.state.ids.get(&holder.namespace, &holder.transactional_id)
+            && id.used_at_ms < writable_since_ms
+            && id.producer_id.is_some_and(|own| own != holder.producer_id)
+            && self.state.live_of(&id).is_none()
+        {
+            self.log(Record::Id(TransactionalId {
+                epoch: id.epoch + 1,
+                previous: Some(Producer { id: holder.producer_id, epoch: holder.epoch }),
+                used_at_ms: now_ms,
+                namespace: id.namespace,
+                name: id.name,
+                principal: id.principal,
+                producer_id: id.producer_id,
+                timeout_ms: id.timeout_ms,
+                ..TransactionalId::default()
+            }));
         }
     }
 }
@@ -82,6 +111,30 @@ mod tests {
             call(machine, Kind::Begin(begin)).expect("begun");
             let end = End { transaction: Some(theirs.clone()), commit: true };
             assert_eq!(call(machine, Kind::End(end)), Err(Reason::TxnUnknown));
+        }
+    }
+
+    #[test]
+    fn the_first_producer_from_the_other_cluster_resumes_and_fences_the_rest() {
+        let machine = &mut start(1, 7);
+        let (namespace, name, producer_id) = ("a/b".to_owned(), "job".to_owned(), Some(1));
+        machine.log(Record::Id(TransactionalId {
+            namespace,
+            name,
+            producer_id,
+            ..Default::default()
+        }));
+        let fenced = Err(Reason::TxnFenced);
+        for (producer_id, expected) in [(2, Ok(())), (2, Ok(())), (1, fenced), (3, fenced)] {
+            let holder = Holder {
+                namespace: "a/b".into(),
+                transactional_id: "job".into(),
+                producer_id,
+                epoch: 0,
+            };
+            machine.adopt_producer(&holder, 10, 20);
+            let take = Take { holder: Some(holder), resumes: true, ..Take::default() };
+            assert_eq!(call(machine, Kind::Take(take)), expected);
         }
     }
 
