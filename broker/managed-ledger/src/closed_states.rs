@@ -68,7 +68,7 @@ impl ManagedLedgers {
                     answers.push(None);
                     continue;
                 };
-                copied::export(&mut answer, stamp, state, list).await;
+                copied::export(&mut answer, stamp, state, list, self.0.config.generation).await;
             }
             bytes += answer.cursors.len();
             answers.push(Some(answer));

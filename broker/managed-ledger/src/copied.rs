@@ -52,7 +52,9 @@ pub(crate) async fn export(
     stamp: Stamp,
     mut state: LogState,
     mut list: List,
+    generation: u8,
 ) {
+    let shift = generation_shift(&list.role, state.copied.as_ref(), generation);
     // The segment may have been a copy until now.
     if let Some(copied) = &state.copied {
         inherit(&mut list, copied, false);
@@ -65,6 +67,7 @@ pub(crate) async fn export(
         log_start: list.log_start.max(trimmed).0,
         external_log_start: list.external_log_start.0,
         first_offset: list.first_offset.0,
+        generation: shift.wrapping_add(generation.into()),
         ..Copied::default()
     });
     state.cursors.values_mut().for_each(Cursor::forget_cluster);
@@ -121,4 +124,11 @@ pub(crate) fn inherit(list: &mut List, copied: &Copied, is_forced: bool) {
     if key != HandleKey::default() {
         list.handle_key = key;
     }
+}
+
+/// The distance from this cluster's generation to that in which the cursors have numbered their messages.
+pub(crate) fn generation_shift(role: &SegmentRole, copied: Option<&Copied>, generation: u8) -> i32 {
+    let current = copied.filter(|copied| copied.phase == role.phase);
+    current
+        .map_or(role.generation_shift, |copied| copied.generation.wrapping_sub(generation.into()))
 }

@@ -50,7 +50,7 @@ pub(crate) async fn schedule(
             batch_of(its.iter().copied(), (1, its.len() as u64))
         };
         let step = Some(Step::Admit(Batch { layout_epoch, ..part }));
-        relay::ask(shared, topic.segment(target)?, Scheduled { step, term: None }).await?;
+        relay::ask(shared, topic.segment(target)?, Scheduled { step, numbering: 0 }).await?;
     }
 
     let log = scheduled_log(topic.id);
@@ -62,7 +62,7 @@ pub(crate) async fn schedule(
     }
     let kept = Batch { traceparent: whole.traceparent, ..batch_of(messages.iter(), sequences) };
     let first =
-        relay::ask(shared, log, Scheduled { step: Some(Step::Keep(kept)), term: None }).await?;
+        relay::ask(shared, log, Scheduled { step: Some(Step::Keep(kept)), numbering: 0 }).await?;
     shared.metrics.scheduled.inc_by(messages.len() as u64);
     let handles = messages.iter().zip(first..).map(|(message, offset)| RecallHandle {
         segment: SCHEDULED_SEGMENT,

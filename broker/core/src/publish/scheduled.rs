@@ -15,18 +15,12 @@ use super::{
     batch::{self, Of},
     unary,
 };
-use crate::{
-    context::{Context, SharedContext},
-    errors::Refusal,
-    listener::Connection,
-    ownership::Segment,
-};
+use crate::{context::SharedContext, errors::Refusal, listener::Connection, ownership::Segment};
 
 /// The producer name under which due messages enter their topic. A restore or a forced promotion may rewind their numbers, and
 /// under the old name they would be dropped as repeats.
-pub(crate) fn producer(shared: &Context, topic: TopicId, term: Option<u64>) -> String {
-    let term = term.map(|term| format!(".{term:016x}")).unwrap_or_default();
-    format!("scheduled.{}{term}~{}~0", shared.catalog.cluster().generation, topic.0)
+pub(crate) fn producer(topic: TopicId, numbering: u64) -> String {
+    format!("scheduled.{numbering}~{}~0", topic.0)
 }
 
 /// Returns the offset of the batch, if the step stores it.
@@ -45,7 +39,7 @@ pub(crate) async fn serve(
         Step::Admit(_) => return admit(shared, segment, batch).await.map(|()| 0),
         Step::Keep(_) => None,
         Step::Publish(_) => {
-            Some(ProducerName::parse(&producer(shared, segment.id().topic, asked.term))?)
+            Some(ProducerName::parse(&producer(segment.id().topic, asked.numbering))?)
         }
     };
     let (own, has_gaps) = (Connection::internal(&shared.config.limits), name.is_some());

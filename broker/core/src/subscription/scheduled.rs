@@ -121,7 +121,12 @@ async fn round(shared: &SharedContext, log: &Segment, due: &[DeadLetter]) -> Res
     drop(at_hand);
     let (topic, mut stores) = (log.id().topic.visible(), Vec::new());
     for (segment, messages) in by_segment {
-        stores.push(store(shared, SegmentId { topic, segment }, log.ledger().term(), messages));
+        stores.push(store(
+            shared,
+            SegmentId { topic, segment },
+            log.ledger().numbering(),
+            messages,
+        ));
     }
     let stored: Vec<_> = stream::iter(stores).buffer_unordered(SEGMENTS_AT_ONCE).collect().await;
     stored.into_iter().collect::<Result<(), Refusal>>().map(|()| last)
@@ -154,17 +159,17 @@ async fn read(
 async fn store(
     shared: &SharedContext,
     id: SegmentId,
-    term: Option<u64>,
+    numbering: u64,
     messages: Vec<RoutedLetter>,
 ) -> Result<(), Refusal> {
-    let call = ReadProducers { names: vec![publish::scheduled_producer(shared, id.topic, term)] };
+    let call = ReadProducers { names: vec![publish::scheduled_producer(id.topic, numbering)] };
     let last = relay::ask(shared, id, call).await?.first().map_or(0, |one| one.sequence);
     let mut forwarder = Forwarder::new(MessageKind::Routed, messages.as_slice());
     forwarder.skip(messages.partition_point(|one| one.number <= last));
     forwarder.limit_batches(shared.config.limits.batch_records_max as usize);
     while !forwarder.remaining().is_empty() {
         let step = Some(Step::Publish(batch_of(forwarder.batch())));
-        let Err(refusal) = relay::ask(shared, id, Scheduled { step, term }).await else {
+        let Err(refusal) = relay::ask(shared, id, Scheduled { step, numbering }).await else {
             shared.metrics.scheduled_published.inc_by(forwarder.batch().len() as u64);
             forwarder.on_stored();
             continue;

@@ -155,7 +155,12 @@ impl Owner {
         let (changer, mut current) = (self.changer(), self.changes.current());
         let end = current.list.closed_end();
         let stored = match self.shared.next_role(&current.list, end, &change) {
-            Ok(role) => {
+            Ok(mut role) => {
+                role.generation_shift = copied::generation_shift(
+                    &current.list.role,
+                    self.settling.copied.as_deref(),
+                    self.shared.config().generation,
+                );
                 let is_forced = !role.is_standby && role.cuts != current.list.role.cuts;
                 let source = self.settling.copied.take().unwrap_or_default();
                 copied::inherit(&mut current.list, &source, is_forced);

@@ -32,6 +32,15 @@ impl ManagedLedger {
         list::cuts(self.role()).last().map(|cut| cut.term)
     }
 
+    /// Changes with each restore or forced promotion, after which cursors may use their numbers again. A switch keeps it.
+    #[must_use]
+    pub fn numbering(&self) -> u64 {
+        let generation = i64::from(self.shared.config().generation);
+        self.term()
+            .unwrap_or(0)
+            .wrapping_add_signed(generation + i64::from(self.role().generation_shift))
+    }
+
     /// The durable cursors, producers, recalls and log start, unless they are those of the `known` version. It counts as no use of
     /// the segment.
     ///
@@ -46,7 +55,7 @@ impl ManagedLedger {
         let role = Some(self.role().clone());
         let mut answer = copied::unchanged(self.shared.segment, self.next_offset(), role, known);
         if let Some((stamp, state, list)) = changed {
-            copied::export(&mut answer, stamp, state, list).await;
+            copied::export(&mut answer, stamp, state, list, self.shared.config().generation).await;
         }
         Ok(answer)
     }

@@ -215,3 +215,19 @@ async fn a_fail_back_replaces_the_cursors_and_producers_of_the_tail() {
     assert_eq!(old.log.cursor(SUB), new.log.cursor(SUB));
     assert_eq!(Producer::named(&old.log, "tail", 1).await.last, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_switch_keeps_the_numbering_of_another_generation_and_a_restore_or_a_term_changes_it() {
+    let (mut source, mut copy) = pair().await;
+    source.log.close().await;
+    source.log = source.world.node_with(|config| config.generation = 1).load().await;
+    copy.round(&source, 1).await;
+    for is_standby in [false, true, false] {
+        copy.turn(is_standby, 0).await;
+        assert_eq!((source.log.numbering(), copy.log.numbering()), (1, 1));
+    }
+    copy.turn(false, 1).await;
+    assert_eq!(copy.log.numbering(), 2);
+    copy.log.close().await;
+    assert_eq!(copy.world.node_with(|config| config.generation = 1).load().await.numbering(), 3);
+}
