@@ -410,9 +410,14 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         return output::document(format, &row);
     }
     let sum = |of: fn(&SegmentState) -> u64| topic.segments.iter().map(of).sum::<u64>();
-    let kept = sum(|state| state.next_offset.saturating_sub(state.first_offset));
+    let kept = sum(|state| {
+        state.next_offset.saturating_sub(state.first_offset + state.retained_skipped_offsets)
+    });
     let (all, known) = (topic.segments.len(), topic.segments.iter().filter(|it| is_known(it)));
-    let counts = format!("{kept} of {} published", sum(|state| state.next_offset));
+    let counts = format!(
+        "{kept} of {} published",
+        sum(|state| state.next_offset.saturating_sub(state.skipped_offsets))
+    );
     let stored = output::size(sum(|state| state.stored_bytes));
     let scheduled = topic.scheduled_messages.map(|count| format!("; {count} scheduled"));
     let (messages, stored) = match known.count() {

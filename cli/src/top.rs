@@ -276,7 +276,11 @@ fn rows(before: &Look, now: &Look) -> Vec<Value> {
         let kept: u64 = topic
             .segments
             .iter()
-            .map(|state| state.next_offset.saturating_sub(state.first_offset))
+            .map(|state| {
+                state
+                    .next_offset
+                    .saturating_sub(state.first_offset + state.retained_skipped_offsets)
+            })
             .sum();
         let known = |value: u64| topic.segments.iter().any(is_known).then_some(value);
         rows.push(json!({

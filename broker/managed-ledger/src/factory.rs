@@ -46,6 +46,7 @@ impl StoredSummary {
                 epoch: list.epoch.0,
                 first_offset: list.closed_end().0,
                 next_offset: list.closed_end().0,
+                skipped_offsets: list.cut_offsets(0, u64::MAX),
                 ledgers: list.data.len() as u32,
                 compacted_to: list.compacted_to.0,
                 ..SegmentSummary::default()

@@ -21,7 +21,7 @@ use prost::Message;
 pub use chapters::Chapter;
 pub(crate) use chapters::{decode_rows, encode_rows};
 pub use offload::{Object, Offload, Stage};
-pub use role::{TERM_OFFSETS, cut_at, cuts, lacks_term};
+pub use role::{TERM_OFFSETS, cut_at, cut_offsets, cuts, lacks_term};
 pub use view::Tombstones;
 
 use crate::newer::Newer;

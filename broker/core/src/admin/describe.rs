@@ -112,6 +112,8 @@ fn summarized(segment: u32, summary: &SegmentSummary) -> SegmentState {
         compacted_to: summary.compacted_to,
         compacted_messages: summary.compacted_messages,
         compacted_bytes: summary.compacted_bytes,
+        skipped_offsets: summary.skipped_offsets,
+        retained_skipped_offsets: summary.retained_skipped_offsets,
         stable_offset: Some(summary.next_offset),
     }
 }

@@ -214,7 +214,9 @@ fn reported(id: SegmentId, summary: &SegmentSummary, now_ms: u64) -> ReportedSeg
         is_unloaded: true,
         next_offset: summary.next_offset,
         compacted_to: summary.compacted_to,
-        stored_messages: summary.next_offset.saturating_sub(summary.first_offset),
+        stored_messages: summary
+            .next_offset
+            .saturating_sub(summary.first_offset + summary.retained_skipped_offsets),
         stored_bytes: summary.stored_bytes,
         cursors: summary.cursors.iter().map(cursor).collect(),
         ..ReportedSegment::default()

@@ -1,5 +1,6 @@
 //! The statistics of a loaded segment in the form in which an unloaded one has them, so that every report reads one form.
 
+use geminga_managed_ledger::list::cut_offsets;
 use geminga_proto::{
     ids::SubscriptionId,
     storage::v1::{SegmentSummary, segment_summary::Cursor},
@@ -16,6 +17,12 @@ impl Segment {
             phase: self.ledger().role().phase,
             first_offset: stats.first_offset.0,
             next_offset: stats.next_offset.0,
+            skipped_offsets: cut_offsets(self.ledger().role(), 0, u64::MAX),
+            retained_skipped_offsets: cut_offsets(
+                self.ledger().role(),
+                stats.first_offset.0,
+                u64::MAX,
+            ),
             stored_bytes: stats.stored_bytes,
             ledgers: u32::try_from(stats.ledgers).unwrap_or(u32::MAX),
             compacted_to: compaction.compacted_to.0,

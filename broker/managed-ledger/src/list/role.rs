@@ -27,6 +27,13 @@ pub fn cut_at(role: &SegmentRole, at: Offset) -> Option<&Cut> {
     cuts(role).find(|cut| (cut.offset..cut.next_offset).contains(&at.0))
 }
 
+/// The number of offsets of `first..end` that lie in cuts.
+#[must_use]
+pub fn cut_offsets(role: &SegmentRole, first: u64, end: u64) -> u64 {
+    let inside = |cut: &Cut| cut.next_offset.min(end).saturating_sub(cut.offset.max(first));
+    cuts(role).map(inside).sum()
+}
+
 /// Whether a forced promotion has yet to reach the segment.
 #[must_use]
 pub fn lacks_term(role: &SegmentRole, pairing: &Pairing) -> bool {
@@ -51,7 +58,7 @@ impl List {
                 continue;
             }
             // The source may have cuts of earlier terms, which this copy never reached.
-            let skipped: u64 = cuts(&role).map(|cut| cut.next_offset - cut.offset).sum();
+            let skipped = cut_offsets(&role, 0, u64::MAX);
             let length = (number * TERM_OFFSETS).saturating_sub(skipped).max(TERM_OFFSETS);
             let cut = Cut { term: term.id, offset: end, next_offset: end + length };
             end = cut.next_offset;
@@ -88,10 +95,8 @@ impl List {
         Ok(role)
     }
 
-    /// The number of offsets of `first..end` that lie in cuts.
     pub(crate) fn cut_offsets(&self, first: u64, end: u64) -> u64 {
-        let inside = |cut: &Cut| cut.next_offset.min(end).saturating_sub(cut.offset.max(first));
-        cuts(&self.role).map(inside).sum()
+        cut_offsets(&self.role, first, end)
     }
 
     /// The estimated bytes of a row's messages outside cuts.

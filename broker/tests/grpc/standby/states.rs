@@ -8,6 +8,7 @@ use geminga_kafka_protocol::{
 use geminga_managed_ledger::list::{List, TERM_OFFSETS};
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
+    admin::v1::DescribeTopicRequest,
     internal::v1::SegmentState,
     names::TopicName,
     reason::Reason,
@@ -167,4 +168,19 @@ async fn a_topic_keeps_its_kafka_id_and_its_recall_handles_across_a_switch() {
     assert_eq!(kafka_id(&regions.west).await, id);
     let session = regions.west.broker().access().mirror_session();
     assert_eq!(session.recall(&name, handle).await.unwrap(), "a");
+}
+
+#[tokio::test]
+async fn a_topic_reports_the_offsets_that_are_no_messages() {
+    let cluster = Cluster::start().await;
+    let side = Side::of(&cluster, 1).await;
+    types::publish(&side.client, 1, 3).await;
+    side.promote_by_force().await;
+    let request = DescribeTopicRequest { name: TOPIC.into() };
+    let topic = cluster.client().await.admin().describe_topic(request).await.unwrap().into_inner();
+    let state = &topic.segments[0];
+    assert_eq!(
+        (state.skipped_offsets, state.retained_skipped_offsets),
+        (TERM_OFFSETS, TERM_OFFSETS)
+    );
 }
