@@ -276,6 +276,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::ObjectStore(_)
         | K::Tenant(_)
         | K::Namespace(_)
+        | K::Paired
         | K::TopicName(_)
         | K::Topic(_)
         | K::Subscription(..)
@@ -306,6 +307,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::ReplicationLock(_)
         | K::Generation(_)
         | K::Changes(_)
+        | K::CatalogVersion(_)
         | K::RestoreNote(..)
         | K::Backup
         | K::RelayKey => false,
