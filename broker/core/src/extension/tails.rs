@@ -1,6 +1,5 @@
 //! The steps of a fail-back (SB9). Each works at any broker, and can be repeated.
 
-use geminga_managed_ledger::starts_of_state;
 use geminga_proto::{
     admin::v1::TailTopic,
     ids::SegmentId,
@@ -16,14 +15,12 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use super::CoreAccess;
-use crate::{
-    catalog::Topic, errors::Refusal, relay, schemas, session::Call, storage_errors, tails,
-};
+use crate::{catalog::Topic, errors::Refusal, relay, schemas, session::Call, tails};
 
 impl CoreAccess {
     /// Carries out a step at the segment's owner. `phase` is that of its namespace.
     pub fn tail_step(&self, id: SegmentId, phase: u64, step: Step) -> Call<'_, TailReply> {
-        Box::pin(relay::ask(&self.0.shared, id, TailCall { phase, step: Some(step) }))
+        Box::pin(tails::ask(&self.0.shared, id, TailCall { phase, step: Some(step) }))
     }
 
     /// The facts that a comparison needs from the other cluster's state, which must have its cursors.
@@ -32,12 +29,7 @@ impl CoreAccess {
     /// The state cannot be decoded.
     #[boxed]
     pub async fn counterpart(&self, state: SegmentState) -> Result<Compare, Refusal> {
-        if state.is_deleted || state.role.is_none() {
-            return Ok(Compare::default());
-        }
-        let starts = starts_of_state(state.cursors).await;
-        let (first_offset, log_start) = starts.map_err(|error| storage_errors::of_state(&error))?;
-        Ok(Compare { role: state.role, first_offset, log_start, end: state.end })
+        tails::outline(state).await
     }
 
     /// Copies the namespace's schemas to that of its saved messages.

@@ -8,11 +8,12 @@
 mod republish;
 mod save;
 
-use geminga_managed_ledger::list::cuts;
+use geminga_managed_ledger::{StoredBatch, list::cuts, starts_of_state};
 use geminga_proto::{
-    ids::SegmentId,
+    ids::{Offset, SegmentId},
     internal::v1::{
-        TailCall, TailReply,
+        SegmentState, TailCall, TailReply,
+        states_request::Wanted,
         tail_call::{Compare, Step},
     },
     names::TopicName,
@@ -22,12 +23,72 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 pub(crate) use self::save::keeps_tails;
-use crate::{context::SharedContext, errors::Refusal, ownership::Segment};
+use crate::{
+    context::SharedContext, errors::Refusal, ownership::Segment, relay, storage_errors,
+    subscription::read_budget,
+};
 
 /// The size of a read, and of a batch with several messages.
 const STEP_BYTES: usize = 1 << 20;
+/// A step holds its messages as read, as decoded, and in their new batch.
+const COPIES: u64 = 3;
 /// Covers the offsets of any topic of saved messages.
 pub(crate) const ALL_SAVED: OffsetRange = OffsetRange { first: 0, last: 1 << 48 };
+
+/// Sends a step to the owner. A comparison loads a segment only if it may have a tail, or may not be continued.
+#[boxed]
+pub(crate) async fn ask(
+    shared: &SharedContext,
+    id: SegmentId,
+    call: TailCall,
+) -> Result<TailReply, Refusal> {
+    if let Some(Step::Compare(theirs)) = &call.step {
+        let wanted = [Wanted { topic: id.topic.0, segment: id.segment, ..Wanted::default() }];
+        let closed = shared.ownership.managed().export_closed(&wanted, true, usize::MAX).await;
+        if let Some(state) = closed.ok().and_then(|mut all| all.pop()?) {
+            let own = outline(state).await?;
+            if is_prefix(&own, theirs) {
+                return Ok(TailReply { from: own.end, end: own.end, ..TailReply::default() });
+            }
+        }
+    }
+    relay::ask(shared, id, call).await
+}
+
+/// The facts that a comparison needs from a state, which must have its cursors.
+#[boxed]
+pub(crate) async fn outline(state: SegmentState) -> Result<Compare, Refusal> {
+    if state.is_deleted || state.role.is_none() {
+        return Ok(Compare::default());
+    }
+    let starts = starts_of_state(state.cursors).await;
+    let (first_offset, log_start) = starts.map_err(|error| storage_errors::of_state(&error))?;
+    Ok(Compare { role: state.role, first_offset, log_start, end: state.end })
+}
+
+/// Whether a log ends no later than the other's next cut, and has deleted no more than the other.
+fn is_prefix(own: &Compare, theirs: &Compare) -> bool {
+    let mut others = theirs.role.iter().flat_map(cuts);
+    own.role.iter().flat_map(cuts).all(|cut| others.next() == Some(cut))
+        && others.next().is_some_and(|cut| own.end <= cut.offset)
+        && own.first_offset <= theirs.first_offset.max(theirs.log_start)
+        && own.log_start <= theirs.log_start
+}
+
+/// The next batches, the offset after them, and their part of the budgets for reads.
+async fn read(
+    shared: &SharedContext,
+    segment: &Segment,
+    from: u64,
+) -> Result<(Vec<StoredBatch>, Offset, impl Send), Refusal> {
+    let batch_bytes = segment.ledger().uncached_batch_bytes(Offset(from));
+    let turn = shared.large_reads.turn(read_budget::reader_of(segment, None), batch_bytes).await;
+    let held = read_budget::share(&shared.dispatch_bytes, COPIES * STEP_BYTES as u64);
+    let bytes = held.as_ref().map_or(1, |held| held.bytes().div_ceil(COPIES));
+    let read = segment.ledger().read_uncopied(Offset(from), bytes as usize).await;
+    let (batches, next) = read.map_err(|error| storage_errors::of_read(&error))?;
+    Ok((batches, next, (turn, held)))
+}
 
 /// Carries out a step, which may be repeated.
 ///
@@ -91,4 +152,34 @@ fn lacks_messages(segment: &Segment, theirs: &Compare, cut: u64) -> bool {
         || theirs.log_start < log_start.min(cut)
         // The registry's snapshot is in its tail.
         || (segment.topic().is_of_schemas() && first > cut)
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_proto::storage::v1::{SegmentRole, segment_role::Cut};
+
+    use super::*;
+
+    #[test]
+    fn only_a_log_that_is_whole_up_to_the_next_cut_needs_no_owner() {
+        let log = |end: u64, cut_at: &[u64]| {
+            let cut = |at: &u64| Cut { term: *at, offset: *at, next_offset: at + 10 };
+            let role = SegmentRole { cuts: cut_at.iter().map(cut).collect(), ..Default::default() };
+            Compare { role: Some(role), end, ..Compare::default() }
+        };
+        let theirs = log(40, &[3, 20]);
+        for (own, expected) in [
+            (Compare::default(), true),
+            (log(3, &[]), true),
+            (log(20, &[3]), true),
+            (log(4, &[]), false),
+            (log(21, &[3]), false),
+            (log(12, &[2]), false),
+            (Compare { first_offset: 1, ..log(3, &[]) }, false),
+            (Compare { log_start: 1, ..log(3, &[]) }, false),
+        ] {
+            assert_eq!(is_prefix(&own, &theirs), expected, "{own:?}");
+            assert!(!is_prefix(&own, &Compare::default()));
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use geminga_managed_ledger::StoredBatch;
 use geminga_proto::{
     ids::{Offset, SegmentId},
     internal::v1::{
@@ -22,7 +23,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use prost::Message;
 
-use super::{ALL_SAVED, STEP_BYTES};
+use super::{ALL_SAVED, STEP_BYTES, read};
 use crate::{
     catalog::{
         Topic,
@@ -33,7 +34,7 @@ use crate::{
     errors::Refusal,
     messages::{self, MESSAGES_MAX, Outgoing},
     ownership::Segment,
-    relay, storage_errors,
+    relay,
     subscription::{
         StoredMessage, create_replay_subscription, prepare_dead_letter_topic, stored_messages,
         wrap_scheduled,
@@ -75,7 +76,8 @@ pub(super) async fn step(
     }
     let open = settle(shared, saved, done).await?;
     let Some(first) = open.runs.first().map(|run| run.first) else { return Ok(()) };
-    let (parts, next) = select(shared, saved, &topic, &open.runs).await?;
+    let (batches, read_to, _memory) = read(shared, saved, first).await?;
+    let (parts, next) = select(shared, (batches, read_to), &topic, &open.runs);
     let missing: BTreeSet<_> =
         parts.keys().filter(|id| !sequences.contains_key(*id)).map(|id| id.topic).collect();
     for log in missing {
@@ -131,16 +133,13 @@ async fn settle(
 }
 
 /// The first messages of these runs, as long as one batch for each segment takes them, and the offset after them.
-#[boxed]
-async fn select(
+fn select(
     shared: &SharedContext,
-    saved: &Segment,
+    (batches, next): (Vec<StoredBatch>, Offset),
     topic: &Topic,
     runs: &[OffsetRange],
-) -> Result<(BTreeMap<SegmentId, Part>, u64), Refusal> {
+) -> (BTreeMap<SegmentId, Part>, u64) {
     let (from, end) = (runs[0].first, runs[runs.len() - 1].last + 1);
-    let read = saved.ledger().read_uncopied(Offset(from), STEP_BYTES).await;
-    let (batches, next) = read.map_err(|error| storage_errors::of_read(&error))?;
     let most = MESSAGES_MAX.min(shared.config.limits.batch_records_max as usize);
     let is_open =
         |one: &StoredMessage| runs.iter().any(|run| (run.first..=run.last).contains(&one.offset));
@@ -154,14 +153,14 @@ async fn select(
             .get(&id)
             .is_none_or(|it| it.addressee == addressee && !id.topic.has_half_messages());
         if !joins || count == most || (count > 0 && bytes > STEP_BYTES as u64) {
-            return Ok((parts, offset));
+            return (parts, offset);
         }
         let part = parts.entry(id).or_default();
         part.addressee = addressee;
         part.offsets.push(offset);
         part.messages.push(message);
     }
-    Ok((parts, next.0.min(end)))
+    (parts, next.0.min(end))
 }
 
 /// The message with its segment and its addressee.

@@ -14,7 +14,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use prost::Message;
 
-use super::STEP_BYTES;
+use super::{STEP_BYTES, read};
 use crate::{
     catalog::{NewTopic, Topic, half::CHECK_ID},
     context::SharedContext,
@@ -23,7 +23,7 @@ use crate::{
     listener::Connection,
     messages::{self, Outgoing},
     ownership::Segment,
-    publish, relay, storage_errors,
+    publish, relay,
     subscription::{StoredMessage, create_replay_subscription, stored_messages, unwrap_scheduled},
 };
 
@@ -104,8 +104,7 @@ pub(super) async fn step(
     segment: &Segment,
     asked: Save,
 ) -> Result<TailReply, Refusal> {
-    let read = segment.ledger().read_uncopied(Offset(asked.from), STEP_BYTES).await;
-    let (batches, next) = read.map_err(|error| storage_errors::of_read(&error))?;
+    let (batches, next, _memory) = read(shared, segment, asked.from).await?;
     let mut rest =
         TailReply { from: next.0, end: segment.ledger().next_offset().0, ..TailReply::default() };
     let mut found = stored_messages(batches, asked.from);

@@ -6,14 +6,17 @@ use futures::future::join;
 use geminga_core::messages::Outgoing;
 use geminga_proto::{
     admin::v1::{self as pb, MirrorState},
-    names::TopicName,
+    ids::{SegmentId, TopicId},
+    internal::v1::tail_call::{Save, Step},
+    names::{NamespaceName, TopicName},
     reason::Reason,
     tail,
     v1::{
-        CheckHalfRequest, CommitHalfRequest, GetSchemaRequest, GetSchemaVersionRequest, Message,
-        Policies, PrepareHalfRequest, ReceiveRequest, RollbackHalfRequest, SendRequest,
-        SubscriptionStart, SubscriptionType, half_messages_client::HalfMessagesClient,
-        messages_client::MessagesClient, schemas_client::SchemasClient,
+        BeginTransactionRequest, CheckHalfRequest, CommitHalfRequest, GetSchemaRequest,
+        GetSchemaVersionRequest, Message, Policies, PrepareHalfRequest, ReceiveRequest,
+        RollbackHalfRequest, SendRequest, SubscriptionStart, SubscriptionType,
+        half_messages_client::HalfMessagesClient, messages_client::MessagesClient,
+        schemas_client::SchemasClient,
     },
 };
 use geminga_runtime::clock::{Clock, SystemClock};
@@ -22,7 +25,10 @@ use tonic::Status;
 use super::{NAMESPACE, Regions, TOPIC, caught_up, describe, force, mirrors, reaches, switch};
 use crate::{
     harness::{Cluster, eventually, refused},
+    kafka::adapter::Kafka,
     messages::{message, send},
+    protocols::{Adapter, Segment},
+    pulsar::adapter::Pulsar,
     schemas::avro,
     tier,
     types::settings,
@@ -44,7 +50,11 @@ async fn resume(cluster: &mut Cluster, address: SocketAddr) {
 
 /// Both have the messages 0 to 2. Returns the address of `west`, which is down.
 async fn parted() -> (Box<Regions>, SocketAddr) {
-    let start = Regions::start_as(|settings| settings.managed.tick = Duration::from_millis(100));
+    let start = Regions::start_as(|settings| {
+        settings.managed.tick = Duration::from_millis(100);
+        Kafka::configure(&mut settings.broker);
+        Pulsar::configure(&mut settings.broker);
+    });
     let mut regions = Box::new(Box::pin(start).await);
     regions.east.client().await.topic(TOPIC, 1).await;
     publish(&regions.east, TOPIC, 0..3).await;
@@ -338,4 +348,80 @@ async fn an_uncopied_schema_keeps_its_id_and_does_not_become_the_latest() {
         schemas.get_version(request).await.unwrap().into_inner().registered.unwrap().id,
         theirs
     );
+}
+
+async fn publish_by<A: Adapter>(cluster: &Cluster, value: &str) {
+    let mut client = A::connect(cluster.broker(), None).await.expect("connected");
+    client.publish(Segment { topic: TOPIC, number: 0 }, value).await.expect("stored");
+}
+
+#[tokio::test]
+async fn a_tail_has_the_messages_of_every_format_and_of_committed_transactions_only() {
+    let (mut regions, west) = parted().await;
+    Box::pin(publish_by::<Kafka>(&regions.east, "3")).await;
+    Box::pin(publish_by::<Pulsar>(&regions.east, "4")).await;
+    let client = regions.east.client().await;
+    for (number, commits) in [(90, Some(false)), (5, Some(true)), (91, None), (6, Some(true))] {
+        let request = BeginTransactionRequest {
+            namespace: NAMESPACE.into(),
+            timeout_ms: 600_000,
+            ..Default::default()
+        };
+        let txn = client.transactions().begin(request).await.unwrap().into_inner().txn;
+        let messages = vec![message(number, number)];
+        let request =
+            SendRequest { topic: TOPIC.into(), messages, txn: txn.clone(), ..Default::default() };
+        assert_eq!(send(&client, request).await.unwrap()[0].reason, "");
+        match commits {
+            Some(true) => client.commit(&txn).await,
+            Some(false) => client.abort(&txn).await,
+            None => {}
+        }
+    }
+    promote_west(&mut regions, west).await;
+
+    let east = &regions.east;
+    assert_eq!(fail_back(east).await.tails, saved(4, 0));
+    assert_has(east, SAVED, 3..7).await;
+    switch(east).await;
+    republish(east).await.unwrap();
+    assert_has(east, TOPIC, 0..7).await;
+}
+
+#[tokio::test]
+async fn a_preview_loads_no_segment_without_a_tail() {
+    let regions = Box::pin(Regions::start_as(super::owners::eager)).await;
+    regions.east.client().await.topic(TOPIC, 1).await;
+    publish(&regions.east, TOPIC, 0..3).await;
+    Box::pin(regions.pair()).await;
+    let Regions { east, west } = &regions;
+    force(west).await;
+    reaches(west, MirrorState::Writable).await;
+    eventually("it is unloaded", async || !shown(east).await.segments[0].loaded).await;
+    let loads = east.metric(super::owners::LOADS);
+    let preview = ask(east, true).await.unwrap();
+    assert!(preview.tails.is_empty() && preview.recopied_topics.is_empty(), "{preview:?}");
+    assert_eq!(east.metric(super::owners::LOADS), loads);
+    fail_back(east).await;
+    switch(east).await;
+    assert_has(east, TOPIC, 0..3).await;
+}
+
+#[tokio::test]
+async fn a_step_reads_no_more_than_the_budget_allows() {
+    let cluster = Cluster::start_with(|config| config.limits.dispatch_bytes_max = 64 << 10).await;
+    let (client, name) = (cluster.client().await, "public/default/t");
+    client.topic(name, 1).await;
+    for key in 0..8 {
+        send_all(&cluster, name, vec![message(key, "x".repeat(20_000))]).await;
+    }
+    crate::protocols::standby::set_standby(&cluster, true).await;
+    let (access, names) =
+        (cluster.broker().access(), [NamespaceName::parse("public/default").unwrap()]);
+    access.align_segments(&names[0]).await.unwrap();
+    let phase = access.pairings(&names).await.unwrap().remove(0).unwrap().phase;
+    let topic = client.admin().describe_topic(pb::DescribeTopicRequest { name: name.into() }).await;
+    let id = SegmentId { topic: TopicId(topic.unwrap().into_inner().id), segment: 0 };
+    let rest = access.tail_step(id, phase, Step::Save(Save { from: 0, term: 1 })).await.unwrap();
+    assert!((1..=3).contains(&rest.from) && rest.end == 8, "{rest:?}");
 }

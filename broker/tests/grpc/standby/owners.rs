@@ -32,7 +32,7 @@ use crate::{
     types::{self, TOPIC, accept, delivery, settle},
 };
 
-const LOADS: &str = "geminga_broker_segment_load_duration_seconds_count";
+pub(super) const LOADS: &str = "geminga_broker_segment_load_duration_seconds_count";
 
 pub(super) struct Side {
     pub(super) access: CoreAccess,
@@ -108,7 +108,7 @@ impl Side {
     }
 }
 
-fn eager(settings: &mut Settings) {
+pub(super) fn eager(settings: &mut Settings) {
     settings.broker.unload_after = Duration::from_millis(100);
     settings.broker.unasked_interval = Duration::from_millis(500);
     settings.broker.sample_interval = Duration::from_millis(100);
