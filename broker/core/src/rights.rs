@@ -219,9 +219,12 @@ fn permission_keys(
 }
 
 pub(crate) async fn remove_grant(context: &Context, grant: &Grant) -> Result<bool, Refusal> {
-    check_not_copied(context, grant)?;
     change(context, None, |rights| {
-        Ok(rights.grants.get(grant).map(keys::grant).map(Op::Delete).into_iter().collect())
+        if !rights.grants.contains(grant) {
+            return Ok(Vec::new());
+        }
+        check_not_copied(context, grant)?;
+        Ok(vec![Op::Delete(keys::grant(grant))])
     })
     .await
 }

@@ -18,6 +18,8 @@ const CLUSTER_KEY: &str = "cluster";
 
 const NAME_TAKEN: &str = "this cluster has another user of this name, so neither it nor its grants are copied: delete the user here";
 const LOGIN_TAKEN: &str = "another user of this cluster has its login name or one of its tokens, so it is not copied: change that user";
+const GRANTED_HERE: &str = "it has rights outside the mirror here, so it is not copied and cannot log in: remove those grants, or create the user here";
+const LEFT_HERE: &str = "the other cluster has deleted it or its grants, but a wider grant here still admits it: remove that grant, or delete the user here";
 const DELETED_HERE: &str =
     "it was deleted in this cluster, but not in the other one: delete it there too";
 const CHANGED_THERE: &str = "it was changed in the other cluster, but has rights outside the mirror here: repeat the change in this cluster";
@@ -110,11 +112,17 @@ impl<'a> Import<'a> {
         let (mut plan, exported) = (Plan::default(), self.holders(&self.source));
         let mut names = self.holders(local);
         names.extend(exported.iter().copied().chain(self.source.principals.keys()));
+        let copies =
+            local.principals.iter().filter(|(_, it)| it.origin_cluster_id == self.source_id);
+        for (name, _) in copies.filter(|(name, _)| name.is_user() && !exported.contains(name)) {
+            if local.grants_of(name).any(|grant| self.is_wider(grant)) {
+                plan.report(name, LEFT_HERE);
+            }
+        }
         for name in names {
             let fate = self.plan_record(local, name, exported.contains(name), &mut plan);
             // A narrowed copy of a grant must not outlive its original.
-            let wider: Vec<_> =
-                local.grants_of(name).filter(|own| own.scope.namespace().is_none()).collect();
+            let wider: Vec<_> = local.grants_of(name).filter(|own| self.is_wider(own)).collect();
             let is_new = |grant: &Grant| {
                 !local.grants.contains(grant)
                     && !wider
@@ -124,7 +132,9 @@ impl<'a> Import<'a> {
             let mut added =
                 self.source.grants_of(name).filter(|grant| self.covers(grant) && is_new(grant));
             if fate == Grants::Kept {
-                if added.next().is_some() {
+                if !local.principals.contains_key(name) && !self.admins.contains(name) {
+                    plan.report(name, GRANTED_HERE);
+                } else if added.next().is_some() {
                     plan.report(name, NAME_TAKEN);
                 }
                 continue;
@@ -154,6 +164,12 @@ impl<'a> Import<'a> {
     fn covers(&self, grant: &Grant) -> bool {
         grant.role != Role::Mirror
             && grant.scope.namespace().is_some_and(|of| self.namespaces.contains(of))
+    }
+
+    /// Whether the grant is on the cluster, or on the tenant of one of the namespaces.
+    fn is_wider(&self, grant: &Grant) -> bool {
+        let mut wholes = self.namespaces.iter().cloned().map(Scope::Namespace);
+        grant.scope.namespace().is_none() && wholes.any(|whole| grant.scope.contains(&whole))
     }
 
     /// The principals with rights within the namespaces.
@@ -334,7 +350,7 @@ mod tests {
             east.set_token(&format!("user:{name}"), name);
         }
         west.set_token("user:x", "z");
-        assert_eq!(west.follow(&east), [NAME_TAKEN, NAME_TAKEN, LOGIN_TAKEN]);
+        assert_eq!(west.follow(&east), [NAME_TAKEN, GRANTED_HERE, LOGIN_TAKEN]);
         assert_eq!(west.tokens(), ["z"]);
 
         let mut items = export(&Rights::empty(), &[], "e");
@@ -360,6 +376,19 @@ mod tests {
         east.set_token("user:z", "z2");
         assert_eq!(east.follow(&west), [DELETED_HERE, CHANGED_THERE]);
         assert_eq!(east.tokens(), ["x2", "y", "z2"]);
+    }
+
+    #[test]
+    fn a_wider_grant_here_hides_neither_a_missing_user_nor_a_deleted_one() {
+        let wide = "user:x publish a";
+        let (mut east, mut west) = (Side::new("e", &[wide]), Side::new("w", &[]));
+        east.set_token("user:x", "x");
+        assert_eq!(Side::new("w", &[wide]).follow(&east), [GRANTED_HERE]);
+
+        west.follow(&east);
+        west.1.set(&keys::grant(&Grant::of_text(wide).unwrap()), Some(&grant_value()[..]));
+        assert!(west.follow(&east).is_empty());
+        assert_eq!(west.follow(&Side::new("e", &[])), [LEFT_HERE]);
     }
 
     #[test]

@@ -57,6 +57,11 @@ async fn a_token_is_copied_only_to_a_standby_and_ends_with_its_last_grant() {
     source.revoke("user:app publish public").await;
     copy().await;
     assert_eq!(watch("").await, Err(Reason::Unauthenticated));
+    let admin = target.admin_with(ADMIN_TOKEN).await;
+    admin
+        .remove_grant(&grant("user:app publish public/default"))
+        .await
+        .expect("it changes nothing");
 }
 
 #[tokio::test]
