@@ -98,10 +98,7 @@ async fn report(
 ) -> Result<PromoteMirrorResponse, Refusal> {
     let (stored, mut warnings) = (&snapshot.stored, Vec::from(WARNINGS.map(str::to_owned)));
     if !status::has_complete_round(stored) {
-        warnings.push(
-            "no round was complete, so older messages and whole topics may be missing too"
-                .to_owned(),
-        );
+        warnings.push(status::INCOMPLETE.to_owned());
     }
     warnings.extend(status::problems(stored).iter().map(in_words));
     if term.is_some() {

@@ -18,6 +18,8 @@ use super::{
 };
 use crate::{in_words, metrics::Gauges, store::StoredMirror, warning};
 
+pub(crate) const INCOMPLETE: &str =
+    "no round was complete, so older messages and whole topics may be missing too";
 /// The time for each side to give its ends.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 
@@ -38,9 +40,9 @@ pub(crate) fn has_complete_round(stored: &StoredMirror) -> bool {
     stored.round.complete_at_ms >= stored.course.follows_since_ms.max(1)
 }
 
+/// Only a complete round lowers it.
 pub(crate) fn lag_ms(stored: &StoredMirror, at_ms: u64) -> u64 {
-    let began_ms = stored.course.follows_since_ms.max(stored.definition.created_at_ms);
-    at_ms.saturating_sub(stored.round.complete_at_ms.max(began_ms))
+    at_ms.saturating_sub(stored.round.complete_at_ms.max(stored.definition.created_at_ms))
 }
 
 pub(crate) fn problems(stored: &StoredMirror) -> Vec<MirrorProblem> {
@@ -118,6 +120,9 @@ fn shown(
         if !has_yielded && !pairing.needs_fail_back {
             shown.lag_ms = lag_ms(stored, access.handle().now_ms());
             shown.lag_offsets = round.lag_offsets;
+            if !has_complete_round(stored) {
+                shown.problems.push(warning("topic", "*", INCOMPLETE));
+            }
         }
     }
     pb::Mirror { state: state.into(), waiting_for: waiting_for(snapshot), ..shown }
@@ -210,4 +215,18 @@ pub(crate) async fn describe(
     }
     shown.lag_offsets = total.unwrap_or(shown.lag_offsets);
     Ok(shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_sides_does_not_lower_the_lag() {
+        let mut stored = StoredMirror::default();
+        (stored.definition.created_at_ms, stored.course.follows_since_ms) = (10, 90);
+        assert_eq!(lag_ms(&stored, 100), 90);
+        stored.round.complete_at_ms = 95;
+        assert_eq!(lag_ms(&stored, 100), 5);
+    }
 }

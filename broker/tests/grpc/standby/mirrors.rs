@@ -161,6 +161,7 @@ async fn an_ack_is_not_copied_before_the_output_that_it_stands_for() {
     acknowledge_the_second(east).await;
     mirrors(west).await.create_mirror(creation(source_of(east), "")).await.expect("created");
     waits_for(west, "an open transaction in segment 0 of public/dr/output").await;
+    assert!(describe(west).await.problems.iter().any(|one| one.message.contains("no round")));
 
     let report = force(west).await;
     assert!(report.warnings.iter().any(|one| one.contains("no round was complete")), "{report:?}");
