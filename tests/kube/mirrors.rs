@@ -111,6 +111,15 @@ async fn resources_of_a_standby_wait_for_a_switch_which_no_sync_undoes() {
     kubernetes.make(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})).await;
     kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
     waits(kubernetes, "Topic", "offers", "STANDBY").await;
+    for (name, digit, role) in [("app", "a", "publish"), ("peer", "b", "mirror")] {
+        let user = format!("user:{name}");
+        let grant = json!({"principal": user, "role": role, "scope": "public/default"});
+        apply(kubernetes, "Grant", name, grant).await;
+        let spec = json!({"name": user, "tokenHashes": [digit.repeat(64)]});
+        apply(kubernetes, "Principal", name, spec).await;
+    }
+    waits(kubernetes, "Principal", "app", "Mirror dr").await;
+    kubernetes.settles("Principal", "peer", "True", "AsSpecified").await;
 
     let switch = SwitchMirrorRequest { name: "dr".into(), ..Default::default() };
     assert!(admin.switch_mirror(switch).await.expect("switched").done);
@@ -118,4 +127,5 @@ async fn resources_of_a_standby_wait_for_a_switch_which_no_sync_undoes() {
     apply(kubernetes, "Mirror", "dr", json!({"geminga": geminga, "bytesPerSecond": 4_096})).await;
     let ready = kubernetes.settles("Mirror", "dr", "True", "AsSpecified").await;
     assert_eq!(ready["status"]["state"], "writable");
+    kubernetes.settles("Principal", "app", "True", "AsSpecified").await;
 }

@@ -14,6 +14,7 @@ use super::{
     context::{Context, Error, Reached},
     cycle::{Controlled, Planned},
     marks::Marks,
+    mirror::awaited_user,
 };
 use crate::{
     access_rule::{Rules, Ruling},
@@ -84,6 +85,14 @@ async fn planned<K: Ruling>(
             }
             Err(error) => decided.report = error.report(),
         }
+    }
+    let namespace = object.namespace().unwrap_or_default();
+    if decided.actions.iter().any(Action::sets_user)
+        && let Some(report) =
+            awaited_user(object.principal(), &namespace, object.cluster_ref(), context).await?
+    {
+        decided.actions.retain(|action| !action.sets_user());
+        decided.report = report;
     }
     let status = AccessStatus { held: words(&decided.held), secret, ..AccessStatus::default() };
     Ok(Planned { actions: decided.actions, status, report: decided.report })

@@ -47,6 +47,16 @@ pub enum Action {
     Revoke,
 }
 
+impl Action {
+    /// Whether it gives a user a credential, a name or a home. A ban or a revocation waits for no mirror.
+    pub(super) fn sets_user(&self) -> bool {
+        matches!(
+            self,
+            Self::Issue | Self::Add(Rule::Token(..) | Rule::LoginName(..) | Rule::Home(..))
+        )
+    }
+}
+
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

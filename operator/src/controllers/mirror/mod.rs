@@ -4,17 +4,18 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use geminga_proto::access::Grant;
 use geminga_runtime::boxed;
 use kube::ResourceExt;
 
-use self::plan::{Action, Observed, Plan, plan, reserves};
+use self::plan::{Action, Observed, Plan, is_local, plan, reserves, standby_namespaces};
 use super::{
     context::{Context, Error, Reached},
     cycle::Controlled,
     marks::Marks,
 };
 use crate::{
-    crd::{ClusterRef, Mirror, MirrorStatus, Reason, StatusReport},
+    crd::{self, ClusterRef, Mirror, MirrorStatus, Reason, StatusReport},
     kubernetes::Namespace,
     server_amqp::AmqpResource,
     server_resource::ServerResource,
@@ -104,13 +105,8 @@ pub(super) async fn awaited_name(
     cluster: &ClusterRef,
     context: &Context,
 ) -> Result<Option<StatusReport>, Error> {
-    let mirrors = match Namespace::new(&context.client, namespace).list::<Mirror>("").await {
-        // The definitions or the Role are older than the operator.
-        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return Ok(None),
-        listed => listed?,
-    };
-    let found =
-        mirrors.iter().find(|it| it.spec.cluster_ref == *cluster && reserves(it, full_name));
+    let mirrors = mirrors_of(namespace, cluster, context).await?;
+    let found = mirrors.iter().find(|it| reserves(it, full_name));
     Ok(found.map(|mirror| {
         let until = if mirror.spec.geminga.is_some() {
             "is set up, since a standby must begin empty. If neither cluster has the namespace, create it at the source with the CLI"
@@ -120,4 +116,47 @@ pub(super) async fn awaited_name(
         let why = format!("waiting until the Mirror {} {until}", mirror.name_any());
         StatusReport::working(false, Reason::Applying, why)
     }))
+}
+
+/// The same for a user. One that is created on a standby blocks its copy, and the next copy undoes a change.
+#[boxed]
+pub(super) async fn awaited_user(
+    user: &str,
+    namespace: &str,
+    cluster: &ClusterRef,
+    context: &Context,
+) -> Result<Option<StatusReport>, Error> {
+    let mirrors = mirrors_of(namespace, cluster, context).await?;
+    let Some(mirror) = mirrors.iter().find(|it| !standby_namespaces(it).is_empty()) else {
+        return Ok(None);
+    };
+    for object in Namespace::new(&context.client, namespace).list::<crd::Grant>("").await? {
+        let spec = object.spec;
+        if spec.cluster_ref == *cluster
+            && spec.principal == user
+            && Grant::parse(user, &spec.role, &spec.scope).is_ok_and(|it| is_local(&it, &mirrors))
+        {
+            return Ok(None);
+        }
+    }
+    let why = format!(
+        "waiting until the Mirror {} is writable, since a standby gets its users from the source. A user of this cluster needs a Grant outside the mirror, or with the role mirror",
+        mirror.name_any()
+    );
+    Ok(Some(StatusReport::working(false, Reason::Applying, why)))
+}
+
+#[boxed]
+async fn mirrors_of(
+    namespace: &str,
+    cluster: &ClusterRef,
+    context: &Context,
+) -> Result<Vec<Mirror>, Error> {
+    let mut mirrors = match Namespace::new(&context.client, namespace).list::<Mirror>("").await {
+        // The definitions or the Role are older than the operator.
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Vec::new(),
+        listed => listed?,
+    };
+    mirrors.retain(|it| it.spec.cluster_ref == *cluster);
+    Ok(mirrors)
 }

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use geminga_proto::admin::v1::{self as pb, MirrorState, mirror_spec::Source};
+use geminga_proto::{
+    access::{Grant, Role},
+    admin::v1::{self as pb, MirrorState, mirror_spec::Source},
+};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
@@ -119,6 +122,22 @@ pub(super) fn reserves(mirror: &Mirror, full_name: &str) -> bool {
         && is_included
         && !source.exclude_topics.iter().any(|pattern| matches(pattern))
         && mirror.status.as_ref().is_none_or(|it| it.standby_topics > 0 || it.promoted_topics == 0)
+}
+
+/// The namespaces that are on standby here, or may be.
+pub(super) fn standby_namespaces(mirror: &Mirror) -> &[String] {
+    let state = mirror.status.as_ref().and_then(|it| it.state.as_deref());
+    match &mirror.spec.geminga {
+        Some(source) if !matches!(state, Some("writable" | "forced")) => &source.namespaces,
+        _ => &[],
+    }
+}
+
+/// Whether the grant makes its user one of this cluster, which no copy replaces (SB11).
+pub(super) fn is_local(grant: &Grant, mirrors: &[Mirror]) -> bool {
+    let is_copied = |name: String| mirrors.iter().any(|it| standby_namespaces(it).contains(&name));
+    grant.role == Role::Mirror
+        || !grant.scope.namespace().map(ToString::to_string).is_some_and(is_copied)
 }
 
 fn on_the_wire(spec: &MirrorSpec, ca_pem: String) -> pb::MirrorSpec {
