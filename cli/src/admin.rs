@@ -402,6 +402,10 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         row["scheduled_messages"] = scheduled.into();
     }
     let mut name = topic.name.clone();
+    if topic.standby_namespace {
+        row["standby_namespace"] = true.into();
+        name = format!("{name}, on standby: its clients belong at the other cluster");
+    }
     if !topic.standby_mirror.is_empty() {
         row["standby_mirror"] = topic.standby_mirror.as_str().into();
         name = format!("{name}, on standby: only the mirror {} writes it", topic.standby_mirror);

@@ -104,6 +104,9 @@ test('the commands on a standby’s page force a promotion, fail back and switch
   await expect(rows(page, 'Saved by a fail-back')).toHaveText([/public\/default-tail\/orders10$/]);
   await expect(link(page, ORDERS)).toHaveAttribute('href', `/console/topics/${ORDERS}`);
   await look(page, '/a standby cluster');
+  await link(page, ORDERS).click();
+  await loaded(page, 'This namespace is on standby');
+  await page.goBack();
   await run('Switch when you need to');
   await expect(state).toHaveText('writable');
 });

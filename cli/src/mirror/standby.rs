@@ -69,10 +69,12 @@ pub(super) async fn switch(admin: &Admin, args: SwitchArgs, format: Format) -> R
             "switching, even if you interrupt this command. To give up, run: geminga mirror switch {name} --cancel"
         ));
     }
-    let request = pb::SwitchMirrorRequest { name, abort_transactions, cancel };
+    let mut request =
+        pb::SwitchMirrorRequest { name, abort_transactions, cancel, only_wait: false };
     let began = Instant::now();
     let report = loop {
         let report = admin.switch_mirror(request.clone()).await?;
+        request.only_wait = true;
         if report.done || !keeps_waiting(&report.waiting_for, began, wait) {
             break report;
         }
@@ -102,9 +104,10 @@ pub(super) async fn fail_back(
     format: Format,
 ) -> Result<(), Failure> {
     let FailBackArgs { name, dry_run, wait, yes } = args;
-    let request =
-        |validate_only: bool| pb::FailBackMirrorRequest { name: name.clone(), validate_only };
-    let preview = admin.fail_back_mirror(request(true)).await?;
+    let mut request =
+        pb::FailBackMirrorRequest { name: name.clone(), validate_only: true, only_wait: false };
+    let preview = admin.fail_back_mirror(request.clone()).await?;
+    request.validate_only = false;
     for topic in &preview.deleted_topics {
         output::note(&format!(
             "warning: the other cluster lacks {topic}, so its messages will be saved and the topic deleted"
@@ -125,7 +128,8 @@ pub(super) async fn fail_back(
     confirm(yes, &question, WITH_YES)?;
     let began = Instant::now();
     let report = loop {
-        let report = admin.fail_back_mirror(request(false)).await?;
+        let report = admin.fail_back_mirror(request.clone()).await?;
+        request.only_wait = true;
         if report.done || !keeps_waiting(&report.waiting_for, began, wait) {
             break report;
         }

@@ -78,6 +78,7 @@ export type Topic = {
   strict_publish?: boolean;
   scheduled_messages?: number;
   standby_mirror?: string;
+  standby_namespace?: boolean;
 };
 export type SegmentPlace = { segment: number; bundle: number; broker: string; address: string; placed: string };
 export type SegmentTier = {

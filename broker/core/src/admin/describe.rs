@@ -53,6 +53,7 @@ pub(crate) fn topic(topic: &catalog::Topic) -> Topic {
         segments: Vec::new(),
         strict_publish: topic.kafka.strict_publish,
         scheduled_messages: None,
+        standby_namespace: false,
         standby_mirror: topic.standby.as_ref().map(|of| of.mirror.clone()).unwrap_or_default(),
     }
 }
@@ -79,7 +80,12 @@ pub(crate) async fn topic_with_segments(context: &SharedContext, found: &catalog
             }
         }
     }
-    Topic { segments, scheduled_messages: scheduled(context, found).await, ..topic(found) }
+    Topic {
+        segments,
+        standby_namespace: context.catalog.pairings().is_standby(found.name.namespace()),
+        scheduled_messages: scheduled(context, found).await,
+        ..topic(found)
+    }
 }
 
 /// The number of scheduled messages. Their log is loaded only if it has no current summary, and then it would be anyway.

@@ -35,7 +35,7 @@ pub(crate) async fn request(
     request: &SwitchMirrorRequest,
 ) -> Result<SwitchMirrorResponse, Refusal> {
     let (deadline, mut changes, mut has_begun) =
-        (deadline(mirror), mirror.cache.subscribe(), false);
+        (deadline(mirror), mirror.cache.subscribe(), request.only_wait);
     loop {
         let snapshot = mirror.snapshot().await?;
         let (course, mut done) = (&snapshot.stored.course, false);

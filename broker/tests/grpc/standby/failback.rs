@@ -124,7 +124,7 @@ async fn assert_has(cluster: &Cluster, topic: &str, expected: Range<u32>) {
 }
 
 async fn ask(cluster: &Cluster, validate_only: bool) -> Result<pb::FailBackMirrorResponse, Status> {
-    let request = pb::FailBackMirrorRequest { name: "m".into(), validate_only };
+    let request = pb::FailBackMirrorRequest { name: "m".into(), validate_only, only_wait: false };
     Ok(mirrors(cluster).await.fail_back_mirror(request).await?.into_inner())
 }
 
@@ -153,6 +153,8 @@ async fn a_fail_back_saves_the_tail_hides_it_and_republishes_it_once() {
     promote_west(&mut regions, west).await;
     let Regions { east, west } = &*regions;
     publish(west, TOPIC, 3..5).await;
+    eventually("it is marked", async || shown(east).await.standby_namespace).await;
+    assert!(!shown(west).await.standby_namespace);
     assert_eq!(refused(ask(west, false).await), Reason::MirrorNotReady);
     assert_eq!(ask(east, true).await.unwrap().tails, saved(3, 0));
     assert_eq!(describe(east).await.state(), MirrorState::NeedsFailBack);
@@ -266,6 +268,9 @@ async fn of_two_promoted_clusters_the_one_that_fails_back_yields_and_keeps_its_m
     promote_west(&mut regions, west).await;
     let Regions { east, west } = &*regions;
     force(east).await;
+    let poll =
+        pb::FailBackMirrorRequest { name: "m".into(), validate_only: false, only_wait: true };
+    assert_eq!(refused(mirrors(east).await.fail_back_mirror(poll).await), Reason::MirrorNotReady);
     publish(east, TOPIC, 6..8).await;
     publish(west, TOPIC, 3..4).await;
     assert_eq!(ask(east, true).await.unwrap().tails, saved(4, 0));

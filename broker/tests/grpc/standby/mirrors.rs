@@ -81,7 +81,8 @@ pub(super) async fn ask_switch(
     abort_transactions: bool,
     cancel: bool,
 ) -> Result<bool, Status> {
-    let request = pb::SwitchMirrorRequest { name: "m".into(), abort_transactions, cancel };
+    let request =
+        pb::SwitchMirrorRequest { name: "m".into(), abort_transactions, cancel, only_wait: false };
     Ok(mirrors(cluster).await.switch_mirror(request).await?.into_inner().done)
 }
 
@@ -181,6 +182,8 @@ async fn a_cancelled_switch_leaves_the_source_writable_also_after_its_late_reque
     };
     let (switched, ballot) = Box::pin(join(ask_switch(&west, false, false), cancelling)).await;
     assert_eq!(refused(switched), Reason::MirrorNotReady);
+    let poll = pb::SwitchMirrorRequest { name: "m".into(), only_wait: true, ..Default::default() };
+    assert_eq!(refused(mirrors(&west).await.switch_mirror(poll).await), Reason::MirrorNotReady);
 
     let before = pairing(&east).await;
     assert!(!before.is_draining && !before.is_standby);

@@ -35,7 +35,8 @@ async fn a_backup_from_before_a_switch_makes_no_second_writable_cluster() {
     publish(&west, 1).await;
     assert_eq!(refused(ask_switch(&east, false, false).await), Reason::MirrorNotReady);
 
-    let request = pb::FailBackMirrorRequest { name: "m".into(), validate_only: false };
+    let request =
+        pb::FailBackMirrorRequest { name: "m".into(), validate_only: false, only_wait: false };
     let report = mirrors(&east).await.fail_back_mirror(request).await.expect("begun").into_inner();
     assert!(report.done, "{report:?}");
     switch(&east).await;

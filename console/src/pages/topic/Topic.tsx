@@ -38,6 +38,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
   const name = topic.slice(namespace.length + 1);
   const partitioner = partitionerOf(described.data);
   const mirror = described.data?.standby_mirror;
+  const isCopy = described.data?.standby_namespace;
   const tab = (label: string, offered: boolean) =>
     offered && !described.failure && { label, href: `${path}/${label.toLowerCase().replace(' ', '-')}` };
 
@@ -81,7 +82,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
       beside={
         <>
           {partitioner && <Badge>{sentence(partitioner)} partitioner</Badge>}
-          {mirror && <Badge tone="warn">standby</Badge>}
+          {(mirror || isCopy) && <Badge tone="warn">standby</Badge>}
         </>
       }
       crumbs={[
@@ -102,6 +103,7 @@ export function TopicPage({ topic, part = '', segment, offset }: Props) {
       ]}
     >
       {mirror && <Standby mirror={mirror} />}
+      {isCopy && <p class="callout warn">This namespace is on standby. Publish, consume and edit in the other cluster.</p>}
       <Shown of={rights}>{() => (describes ? <Shown of={described}>{body}</Shown> : body())}</Shown>
     </Page>
   );

@@ -37,7 +37,7 @@ pub(crate) async fn request(
     request: &FailBackMirrorRequest,
 ) -> Result<FailBackMirrorResponse, Refusal> {
     let (deadline, mut changes, mut has_begun) =
-        (switch::deadline(mirror), mirror.cache.subscribe(), false);
+        (switch::deadline(mirror), mirror.cache.subscribe(), request.only_wait);
     loop {
         let snapshot = mirror.snapshot().await?;
         let (own, mut done) = (&snapshot.pairing, false);

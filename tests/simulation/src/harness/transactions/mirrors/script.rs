@@ -303,7 +303,12 @@ impl User {
 
     fn switch_request(&self, cancel: bool) -> SwitchMirrorRequest {
         let abort_transactions = !cancel && self.client.random.chance(0.3);
-        SwitchMirrorRequest { name: MIRROR.to_owned(), abort_transactions, cancel }
+        SwitchMirrorRequest {
+            name: MIRROR.to_owned(),
+            abort_transactions,
+            cancel,
+            only_wait: false,
+        }
     }
 
     async fn ask_to_switch(&mut self) {
