@@ -68,6 +68,8 @@ pub struct ManagedLedgerConfig {
     /// The cache for batches behind the tail, including those that are read ahead, in bytes for all segments together. It should
     /// hold two batches for each reader that is catching up. They never evict batches at the tail.
     pub catch_up_cache_bytes: u64,
+    /// The lowest rate to which publishes slow all catch-up readers together (RD8).
+    pub catch_up_bytes_per_second_min: u64,
     /// The rate of compaction's reads and writes together with concurrent publishing and reading, in bytes per second. Compaction
     /// gets the remainder, and always a sixteenth.
     pub compaction_bytes_per_s: u64,
@@ -141,6 +143,7 @@ impl Default for ManagedLedgerConfig {
             commands_max: 16_384,
             cache_bytes: 256 << 20,
             segment_cache_bytes: 32 << 20,
+            catch_up_bytes_per_second_min: 32 << 20,
             catch_up_cache_bytes: 64 << 20,
             compaction_bytes_per_s: 64 << 20,
             compaction_table_bytes: 64 << 20,

@@ -106,6 +106,17 @@ pub(crate) struct ReadNote {
     pub(crate) end: Offset,
     pub(crate) source: Source,
     pub(crate) has_waited: bool,
+    /// See [`super::Pace::burst_bytes`].
+    pub(crate) burst_bytes: Option<u64>,
+}
+
+/// The work that follows a read.
+#[derive(Default)]
+pub(crate) struct Noted {
+    /// Present if the reader's window has free space, and no read ahead is running.
+    pub(crate) ahead: Option<ReadAhead>,
+    /// The bytes that wait for their turn (RD8). A first, repeated or last read has none.
+    pub(crate) paced_bytes: u64,
 }
 
 impl CatchUpCache {
@@ -182,27 +193,33 @@ impl CatchUpCache {
         self.object_misses.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Notes a read, and moves its reader's window. Returns a read ahead if the window has free space and none is running.
+    /// Notes a read, and moves its reader's window.
     pub(crate) fn note_read(
         self: &Arc<Self>,
         log: LogKey,
         read: &Collected,
         note: ReadNote,
-    ) -> Option<ReadAhead> {
-        let ReadNote { from, end, source, has_waited } = note;
+    ) -> Noted {
+        let ReadNote { from, end, source, has_waited, burst_bytes } = note;
         // A reader with little credit comes back for the rest of a batch.
         let (next, reached) = (read.quota.next, read.quota.next.min(read.quota.until));
         let bytes: u64 = read.batches.iter().map(|batch| size(batch)).sum();
-        let average = bytes.checked_div(read.batches.len() as u64)?;
+        let Some(average) = bytes.checked_div(read.batches.len() as u64) else {
+            return Noted::default();
+        };
         let (windows, now) = (self.sum(|shard| &shard.windows), Instant::now());
-        self.shard(log.segment).change(|contents| {
+        let mut paced_bytes = 0;
+        let ahead = self.shard(log.segment).change(|contents| {
             let reader = contents.take_reader(log, from..next);
             let (position, mut progress) = reader.unwrap_or((next, Default::default()));
             let old = read.batches.iter().take_while(|batch| batch.end() <= position);
             let new_bytes = bytes - old.map(|batch| size(batch)).sum::<u64>();
             let of_run = contents.before(log, next).and_then(|(_, run)| run.batch_bytes());
             let batch_bytes = of_run.unwrap_or(average);
-            let step = Step { source, batch_bytes, bytes, new_bytes, has_waited };
+            let step = Step { source, batch_bytes, bytes, new_bytes, has_waited, burst_bytes };
+            if progress.gains(next.0.saturating_sub(position.0), read.quota.end) && next < end {
+                paced_bytes = new_bytes;
+            }
             let windows = (windows + u64::from(!progress.wants_window)).max(1);
             let window = progress.advance(step, self.windows_bytes_max() / windows);
             // At the end, a reader leaves its share to the others.
@@ -211,7 +228,8 @@ impl CatchUpCache {
             let window_bytes = reader.map(|_| window.map_or(0, |window| window.bytes));
             let (at, free) = contents.mark(log, position.min(from)..reached, window_bytes, now)?;
             self.fill(contents, (log, at), window.filter(|_| at < end)?, free)
-        })
+        });
+        Noted { ahead, paced_bytes }
     }
 
     /// Gives the free part of a window to the read ahead at the key, which it begins if there is none.

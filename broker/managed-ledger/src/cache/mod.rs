@@ -2,6 +2,7 @@
 //! Each cache has one bound for the whole broker, so readers of old messages evict nothing at the tail.
 
 mod catch_up;
+mod pace;
 mod tail;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use geminga_proto::ids::Offset;
 
 pub(crate) use self::{
     catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
+    pace::Pace,
     tail::{Tail, TailCache},
 };
 use crate::types::StoredBatch;

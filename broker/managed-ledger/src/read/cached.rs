@@ -8,7 +8,7 @@ use std::{
 
 use geminga_proto::ids::Offset;
 use geminga_runtime::boxed;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{View, fetch::Plan};
 use crate::{
@@ -74,7 +74,7 @@ impl View {
         }
     }
 
-    /// Reads the log behind its tail, or a ledger of the compacted view. A read that finds batches in the cache returns them at once,
+    /// Reads the log behind its tail, or a ledger of the compacted view. A read that finds batches in the cache returns them in its turn,
     /// while the next ones are fetched in the background.
     pub(super) async fn catch_up(
         self: &Arc<Self>,
@@ -119,14 +119,22 @@ impl View {
             has_fetched = true;
         }
         metrics.cache_misses.inc_by(read.batches.len() as u64);
+        let (pace, now) = (&self.resources.pace, Instant::now());
         let note = ReadNote {
             from,
             end: self.uncached_until(compacted.is_some(), from, end),
             source: self.source(compacted, read.quota.next),
             has_waited: has_fetched || waits > 0,
+            burst_bytes: pace.burst_bytes(now),
         };
-        if let Some(ahead) = cache.note_read(log, read, note) {
+        let noted = cache.note_read(log, read, note);
+        if let Some(ahead) = noted.ahead {
             self.read_ahead(compacted.cloned(), ahead, end);
+        }
+        // The read is already noted, so if it is dropped here, its repetition does not wait again.
+        if let Some(wait) = pace.take(noted.paced_bytes, now) {
+            metrics.catch_up_paced.inc_by(wait.as_secs_f64());
+            sleep(wait).await;
         }
         if compacted.is_none() {
             self.collect_tail(read);

@@ -23,6 +23,7 @@ mod log;
 mod offload;
 mod offload_faults;
 mod outage;
+mod pace;
 mod pending_acks;
 mod pulsar;
 mod read_ahead;

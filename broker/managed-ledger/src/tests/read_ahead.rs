@@ -24,7 +24,7 @@ const MIB: u64 = 1 << 20;
 const BATCH_BYTES: u64 = 64 << 10;
 const LATENCY: Duration = Duration::from_millis(30);
 
-fn broker(world: &World, cache_bytes: u64) -> Node {
+pub(super) fn broker(world: &World, cache_bytes: u64) -> Node {
     world.node_with(|config| {
         (config.cache_bytes, config.catch_up_cache_bytes) = (0, cache_bytes);
         (config.object_block_bytes, config.roll_bytes) = (0, 100 * MIB);
@@ -32,7 +32,7 @@ fn broker(world: &World, cache_bytes: u64) -> Node {
 }
 
 /// Stores batches of these sizes, with one to three messages. Returns their bytes.
-async fn fill(log: &ManagedLedger, sizes: impl Iterator<Item = u64>) -> u64 {
+pub(super) async fn fill(log: &ManagedLedger, sizes: impl Iterator<Item = u64>) -> u64 {
     static ZEROES: [u8; MIB as usize] = [0; MIB as usize];
     let (mut producer, mut bytes) = (Producer::named(log, "p", 1).await, 0);
     for (n, size) in sizes.enumerate() {
@@ -45,7 +45,7 @@ async fn fill(log: &ManagedLedger, sizes: impl Iterator<Item = u64>) -> u64 {
     bytes
 }
 
-fn even(bytes: u64) -> impl Iterator<Item = u64> {
+pub(super) fn even(bytes: u64) -> impl Iterator<Item = u64> {
     std::iter::repeat_n(BATCH_BYTES, (bytes / BATCH_BYTES) as usize)
 }
 

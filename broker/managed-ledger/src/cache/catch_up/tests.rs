@@ -23,9 +23,14 @@ fn fill(cache: &Arc<CatchUpCache>, offsets: Range<u64>) {
 fn read(cache: &Arc<CatchUpCache>, from: u64, messages: usize) -> (Vec<u64>, Option<ReadAhead>) {
     let mut read = Collected::new(Quota::new(Offset(from), END, usize::MAX, messages));
     cache.read(LOG, &mut read);
-    let note =
-        ReadNote { from: Offset(from), end: END, source: Source::Bookies, has_waited: false };
-    let ahead = cache.note_read(LOG, &read, note);
+    let note = ReadNote {
+        from: Offset(from),
+        end: END,
+        source: Source::Bookies,
+        has_waited: false,
+        burst_bytes: None,
+    };
+    let ahead = cache.note_read(LOG, &read, note).ahead;
     (read.batches.iter().map(|batch| batch.base_offset.0).collect(), ahead)
 }
 

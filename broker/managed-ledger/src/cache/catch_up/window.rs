@@ -1,5 +1,7 @@
 //! Decides how far to read ahead of a reader, and in requests of what size. All sizes are bytes of memory.
 
+use geminga_proto::ids::Offset;
+
 use super::super::{DECODED_BYTES, scaled};
 
 /// A reader that has come no further than this may be a peek or a redelivery. Its window is a small part of its distance, so little
@@ -9,6 +11,8 @@ const SHORT_DISTANCE_PART: u64 = 16;
 /// The stored bytes of a full request. An object store charges for each request, and takes tens of milliseconds to begin one.
 const BOOKIE_REQUEST_BYTES: u64 = 2 << 20;
 const OBJECT_REQUEST_BYTES: u64 = 8 << 20;
+/// Beside publishers, a window grows by this part of a read that waited.
+const PACED_GROWTH_PART: u64 = 4;
 /// The largest window, in full requests.
 const REQUESTS_MAX: u64 = 16;
 
@@ -48,6 +52,8 @@ pub(super) struct Step {
     /// The part of `bytes` that continues an earlier read.
     pub(super) new_bytes: u64,
     pub(super) has_waited: bool,
+    /// A request to bookies is no larger than this or the read.
+    pub(super) burst_bytes: Option<u64>,
 }
 
 /// The history of a reader.
@@ -58,15 +64,30 @@ pub(super) struct Progress {
     /// Whether it would have a window if it were the only reader.
     pub(super) wants_window: bool,
     window_bytes: u64,
+    /// The end of the log at its last read, and the offsets that it lacks to be twice as fast as that end.
+    log_end: Option<Offset>,
+    lacks: u64,
 }
 
 impl Progress {
+    /// Counts the new offsets of a read. Returns whether the reader has advanced at least twice as fast as the log's end.
+    pub(super) fn gains(&mut self, offsets: u64, log_end: Offset) -> bool {
+        let grown = log_end.0.saturating_sub(self.log_end.replace(log_end).unwrap_or(log_end).0);
+        self.lacks = self.lacks.saturating_add(grown.saturating_mul(2)).saturating_sub(offsets);
+        self.lacks == 0
+    }
+
     /// The window after a read. It holds two requests, and doubles whenever the reader had to wait, so it approaches the reader's
     /// rate times the storage's latency. It stays within the reader's distance and its `share` of the cache.
     pub(super) fn advance(&mut self, step: Step, share: u64) -> Option<Window> {
         let (block, request) = match step.source {
             Source::Bookies => (0, BOOKIE_REQUEST_BYTES),
             Source::Objects { block_bytes } => (block_bytes, OBJECT_REQUEST_BYTES),
+        };
+        // Beside publishers, a window that doubled would fill the very queue in which the reader has waited.
+        let (request, growth) = match step.burst_bytes.filter(|_| step.source == Source::Bookies) {
+            Some(burst) => (request.min(burst.max(step.bytes)), step.new_bytes / PACED_GROWTH_PART),
+            None => (request, self.window_bytes),
         };
         let batch = step.batch_bytes;
         let in_memory =
@@ -78,7 +99,7 @@ impl Progress {
         self.distance += step.new_bytes;
         let earned = (self.distance / SHORT_DISTANCE_PART)
             .max(self.distance.saturating_sub(SHORT_DISTANCE_BYTES));
-        let wanted = if step.has_waited { 2 * self.window_bytes } else { self.window_bytes };
+        let wanted = self.window_bytes + if step.has_waited { growth } else { 0 };
         let bytes = wanted.clamp(2 * request, REQUESTS_MAX * request).min(earned).min(share);
         (self.wants_window, self.window_bytes) = (earned / 2 >= useful, bytes);
         let request_max = request.min(bytes / 2);
@@ -100,8 +121,14 @@ mod tests {
     fn only_a_reader_that_waits_gets_more_than_two_requests() {
         let mut progress = Progress { distance: 1 << 30, ..Progress::default() };
         let requests = [false, false, true, false, true, true, true].map(|has_waited| {
-            let step =
-                Step { source: OBJECTS, batch_bytes: MIB, bytes: MIB, new_bytes: MIB, has_waited };
+            let step = Step {
+                source: OBJECTS,
+                batch_bytes: MIB,
+                bytes: MIB,
+                new_bytes: MIB,
+                has_waited,
+                burst_bytes: None,
+            };
             let window = progress.advance(step, u64::MAX).expect("it has come far");
             window.bytes / window.request_max
         });
@@ -112,12 +139,13 @@ mod tests {
         #[test]
         fn a_window_holds_two_requests_and_stays_within_the_distance_and_the_share(
             steps in prop::collection::vec((512..4 * MIB, 1..9u64, any::<(bool, bool)>(), 0..200 * MIB), 1..50),
+            burst_bytes in prop::option::of(0..4 * MIB),
         ) {
             let mut progress = Progress::default();
             for (batch_bytes, batches, (has_waited, is_cold), share) in steps {
                 let source = if is_cold { OBJECTS } else { Source::Bookies };
                 let bytes = batches * batch_bytes;
-                let step = Step { source, batch_bytes, bytes, new_bytes: bytes, has_waited };
+                let step = Step { source, batch_bytes, bytes, new_bytes: bytes, has_waited, burst_bytes };
                 if let Some(window) = progress.advance(step, share) {
                     prop_assert!(progress.wants_window && window.bytes <= share.min(progress.distance));
                     prop_assert!(window.request(window.bytes - window.request_max) >= Some(batch_bytes));

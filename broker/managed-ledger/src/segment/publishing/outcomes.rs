@@ -138,7 +138,9 @@ impl Publishing {
         self.shared.traffic.note_batch(batch.payload.len() as u64);
         let metrics = self.shared.metrics();
         metrics.appends.inc();
-        metrics.append_duration.observe(self.lane.now() - batch.taken_at);
+        let took = self.lane.now() - batch.taken_at;
+        metrics.append_duration.observe(took);
+        self.shared.resources.pace.note_publish(took, self.lane.now());
         let publish_time_ms = Some(batch.header.publish_time_ms);
         let stored =
             StoredBatch { base_offset: base, header: batch.header, payload: batch.payload };
