@@ -1,7 +1,7 @@
 //! Reused memory for reads from files and sockets, which then travels on as [`Bytes`].
 //!
 //! All buffers are ranges of one mapping. A range that comes back is neither zeroed nor faulted in again, and it never reaches the
-//! allocator, which would keep it. The mapping asks for huge pages, so a device can fill a buffer in few pieces.
+//! allocator, which would keep it. By default the mapping asks for huge pages, so a device can fill a buffer in few pieces.
 
 use std::{
     ops::{Deref, DerefMut},
@@ -24,6 +24,13 @@ impl Buffers {
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         Self(Arena::new(bytes).inspect(|arena| arena.prefer_huge_pages()))
+    }
+
+    /// As [`Self::new`] in small pages, for a pool that a cache fills. The first touch of each huge page would stall a thread that also
+    /// serves publishes.
+    #[must_use]
+    pub fn in_small_pages(bytes: usize) -> Self {
+        Self(Arena::new(bytes))
     }
 
     /// A buffer of this length, which holds the bytes of its earlier uses. From 16 KiB on, it begins on a block boundary. If the

@@ -112,7 +112,7 @@ impl RemoteBookies {
         tasks: Tasks,
         metrics: RpcMetrics,
     ) -> Self {
-        let buffers = Buffers::new(config.buffer_bytes);
+        let buffers = Buffers::in_small_pages(config.buffer_bytes);
         let shared = Arc::new(RemoteParts { config, resolver, random, tasks, metrics, buffers });
         Self { shared, peers: Arc::default() }
     }
