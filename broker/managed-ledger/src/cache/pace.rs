@@ -14,6 +14,8 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::{OVERHEAD_BYTES, scaled};
+
 /// The first publish after this time ends a round. The rate then holds for two rounds.
 const ROUND: Duration = Duration::from_millis(100);
 /// Publishes that are further apart hold no reader back.
@@ -44,6 +46,7 @@ pub(crate) struct Pace {
     holds_until: AtomicU64,
     /// The time of this round's slowest publish, in microseconds.
     slowest: AtomicU64,
+    published_bytes: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -53,6 +56,7 @@ struct State {
     /// In bytes per second.
     rate: u64,
     rate_min: u64,
+    publish_rate: u64,
     /// The turn of the next read.
     free_at: Duration,
     round: Option<Round>,
@@ -74,12 +78,13 @@ impl Pace {
     pub(crate) fn new(rate_min: u64) -> Self {
         let (origin, rate_min) = (Instant::now(), rate_min.max(READ_RATE_MIN));
         let state = Mutex::new(State { rate: rate_min, rate_min, ..State::default() });
-        let (round_ends, holds_until, slowest) = Default::default();
-        Self { origin, round_ends, holds_until, slowest, state }
+        let (round_ends, holds_until, slowest, published_bytes) = Default::default();
+        Self { origin, round_ends, holds_until, slowest, published_bytes, state }
     }
 
     /// Notes that a batch was stored after this time.
-    pub(crate) fn note_publish(&self, took: Duration, now: Instant) {
+    pub(crate) fn note_publish(&self, bytes: u64, took: Duration, now: Instant) {
+        self.published_bytes.fetch_add(bytes + OVERHEAD_BYTES, Relaxed);
         if micros(took) > self.slowest.load(Relaxed) {
             self.slowest.fetch_max(micros(took), Relaxed);
         }
@@ -93,9 +98,12 @@ impl Pace {
             return;
         }
         let slowest = Duration::from_micros(self.slowest.swap(0, Relaxed));
+        let published = self.published_bytes.swap(0, Relaxed);
         let mut state = self.state.lock();
         let ended = state.round.replace(Round { began: now, read_bytes: 0, has_held: false });
         if let Some(round) = ended.filter(|round| now <= round.began + GAP_MAX + took) {
+            state.publish_rate =
+                scaled(published, 1_000_000, micros(now.saturating_sub(round.began)));
             state.adapt(&round, slowest, now);
             self.holds_until.store(micros(now + 2 * ROUND), Relaxed);
         }
@@ -117,8 +125,10 @@ impl Pace {
 }
 
 impl State {
+    /// At least twice the rate of publishes, so an application that publishes what it reads does not hold itself back.
     fn rate(&self) -> u64 {
-        if self.calm.len() < ROUNDS_MIN { self.rate_min } else { self.rate }
+        let rate = if self.calm.len() < ROUNDS_MIN { self.rate_min } else { self.rate };
+        rate.max(2 * self.publish_rate)
     }
 
     fn take(&mut self, bytes: u64, now: Duration) -> Option<Duration> {

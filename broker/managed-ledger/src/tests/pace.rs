@@ -2,6 +2,7 @@
 
 use std::{cell::Cell, time::Duration};
 
+use bytes::Bytes;
 use futures::{StreamExt, future::join_all, stream};
 use geminga_ledger::bookie_rpc::{
     BookieRpc, Bookies,
@@ -16,7 +17,7 @@ use super::{
     harness::*,
     read_ahead::{broker, even, fill},
 };
-use crate::{ManagedLedger, ManagedLedgers, Origin};
+use crate::{ManagedLedger, ManagedLedgers, Origin, PublishBatch};
 
 const MIB: u64 = 1 << 20;
 const QUEUE_BYTES_PER_SECOND: u64 = 250 * MIB;
@@ -70,7 +71,8 @@ impl Scene {
             }
             let sync_ms = self.sync_ms.get() + self.world.random.below(self.sync_ms.get());
             sleep(Duration::from_millis(sync_ms)).await;
-            queue(0).await;
+            let bytes = if let Call::Add(add, _) = &call { add.entry.payload.len() } else { 0 };
+            queue(bytes as u64 / 3).await; // each of three copies
             call.pass_on(bookie).await;
         };
         let calls = stream::poll_fn(|context| calls.poll_recv(context));
@@ -103,6 +105,13 @@ impl Scene {
         let possible = QUEUE_BYTES_PER_SECOND * began.elapsed().as_millis() as u64 / 1_000;
         (result, 100 * bytes.get() / possible)
     }
+}
+
+/// Publishes a producer's message after `prev`, with the size of a read.
+async fn publish_large(log: &ManagedLedger, producer: &Producer, prev: u64) {
+    static ZEROES: [u8; READ_BYTES] = [0; READ_BYTES];
+    let (batch, payload) = (producer.batch(prev, prev + 1, prev + 1), Bytes::from_static(&ZEROES));
+    log.publish(PublishBatch { payload, ..batch }).await.expect("stored");
 }
 
 /// Publishes 200 messages a second, at random times and without waiting for receipts. Returns their p99.
@@ -191,4 +200,50 @@ async fn at_the_lowest_rate_a_reader_still_gains_on_its_publishers_even_if_it_dr
         let grown = log.next_offset().0 - end.0;
         assert!(2 * next.0 >= 3 * grown, "{next} offsets were read, and {grown} published");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_lagging_readers_all_gain_on_a_publisher_of_125_mib_a_second() {
+    let world = World::new().await;
+    let node = broker(&world, 64 * MIB);
+    let log = &node.load().await;
+    let producer = &Producer::named(log, "fast", 1).await;
+    let publish = |offsets: std::ops::Range<u64>| async move {
+        for prev in offsets {
+            sleep(Duration::from_millis(2)).await;
+            publish_large(log, producer, prev).await;
+        }
+    };
+    publish(0..600).await;
+    let readers = [0, 50, 100, 150, 200].map(|from| async move {
+        for next in from..from + 400 {
+            let read = log.read_as_stored(Offset(next), READ_BYTES, 1).await;
+            assert_eq!(read.expect("readable").len(), 1);
+        }
+        assert!(log.next_offset().0 <= 600 + 220, "the log grew to {}", log.next_offset());
+    });
+    tokio::join!(publish(600..900), join_all(readers));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_application_that_publishes_what_it_reads_does_not_hold_itself_back() {
+    let scene = Scene::new().await;
+    let test = async {
+        publish(&scene.live, 3).await;
+        let (producer, began) = (Producer::named(&scene.live, "copy", 1).await, Instant::now());
+        let reads = stream::iter(&scene.backlogs).flat_map(|log| {
+            stream::unfold(Offset(0), move |next| async move {
+                let read = log.read_as_stored(next, READ_BYTES, usize::MAX).await;
+                let read = read.expect("readable");
+                let end = read.last()?.end();
+                Some((stream::iter(read), end))
+            })
+        });
+        let inputs = reads.flatten().chunks(4).enumerate();
+        let copy = |(prev, _)| publish_large(&scene.live, &producer, prev as u64);
+        inputs.for_each_concurrent(32, copy).await;
+        // The queue needs 2 s for both directions, and the lowest rate would need 8 s.
+        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    };
+    scene.run(test).await;
 }
