@@ -71,6 +71,7 @@ pub(crate) struct Settings {
     pub(crate) bookies: Option<u32>,
     pub(crate) broker: BrokerConfig,
     pub(crate) memory: Memory,
+    pub(crate) catch_up_bytes_per_second_min: u64,
     /// Whether the user has chosen an authentication mode.
     pub(crate) is_auth_chosen: bool,
     pub(crate) health_listen: Option<SocketAddr>,
@@ -261,6 +262,7 @@ impl Standalone {
                 wrapping_producer_idle: settings.broker.kafka.producer_expires,
                 generation: cluster.generation,
                 message_bytes_max: settings.broker.amqp.message_bytes,
+                catch_up_bytes_per_second_min: settings.catch_up_bytes_per_second_min,
                 ..settings.memory.standalone_ledgers()
             },
             metrics: registry.with(ManagedLedgerMetrics::register),

@@ -134,6 +134,9 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
         bookies: args.bookies,
         broker,
         memory: roles::Memory::of_standalone(&access).map_err(unusable)?,
+        catch_up_bytes_per_second_min: access
+            .bytes("broker.catch_up_bytes_per_second")
+            .map_err(unusable)?,
         is_auth_chosen: access.is_given("auth.mode"),
         health_listen: Some(args.health_listen),
         tier_url: args.tier_url,

@@ -84,6 +84,7 @@ pub(crate) async fn run(args: Args, global: &Global) -> Result<(), Failure> {
         bookies: Some(BOOKIES),
         broker,
         memory: crate::roles::Memory::standalone_default(),
+        catch_up_bytes_per_second_min: u64::MAX,
         is_auth_chosen: false,
         health_listen: None,
         tier_url: None,

@@ -275,6 +275,7 @@ fn managed_ledger_config(settings: &Effective) -> Result<ManagedLedgerConfig, Se
         roll_age: settings.time("ledger.roll_ms")?,
         idle_after: settings.time("ledger.idle_ms")?,
         wrapping_producer_idle: settings.time("kafka.producer_expires_ms")?,
+        catch_up_bytes_per_second_min: settings.bytes("broker.catch_up_bytes_per_second")?,
         uploads_max: uploads_max(settings)?,
         message_bytes_max: settings.bytes("amqp.message_bytes")?,
         ..Memory::of_role(settings)?.managed_ledgers()

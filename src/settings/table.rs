@@ -133,6 +133,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Idle time after which a segment (partition) is unloaded although memory is free; 0: never unload, even beyond the memory limit",
     ),
     setting(
+        "broker.catch_up_bytes_per_second",
+        Broker,
+        "33554432",
+        "Rate at which consumers of backlogs may always read from this broker together, per second, even if that delays publishes",
+    ),
+    setting(
         "broker.balance",
         Broker,
         "true",
@@ -691,7 +697,14 @@ impl Setting {
     pub(crate) fn unit(&self) -> Unit {
         match self.key {
             key if key.ends_with("_ms") => Unit::Time,
-            key if key.ends_with("_bytes") || key == "bookie.copy_bytes_per_second" => Unit::Size,
+            key if key.ends_with("_bytes")
+                || matches!(
+                    key,
+                    "bookie.copy_bytes_per_second" | "broker.catch_up_bytes_per_second"
+                ) =>
+            {
+                Unit::Size
+            }
             _ => Unit::None,
         }
     }
@@ -720,7 +733,10 @@ impl Setting {
     pub(crate) fn is_for(&self, role: Reader) -> bool {
         match self.reader {
             _ if role == Standalone
-                && matches!(self.key, "memory.limit_bytes" | "broker.unload_ms") =>
+                && matches!(
+                    self.key,
+                    "memory.limit_bytes" | "broker.unload_ms" | "broker.catch_up_bytes_per_second"
+                ) =>
             {
                 true
             }
