@@ -262,6 +262,7 @@ pub(crate) struct Dispatchers {
     /// These outlive the dispatchers.
     removed: Arc<Mutex<BTreeMap<SubscriptionId, Removed>>>,
     delivered: Arc<Mutex<BTreeMap<SubscriptionId, TrafficMeter>>>,
+    seeks: Arc<Mutex<BTreeMap<SubscriptionId, u8>>>,
     /// On segment 0. The deletion of an unused subscription holds it from its check until the subscription is marked, and uses share
     /// it. So a use either prevents the deletion, or finds the subscription among the `marked`.
     decision: Arc<RwLock<()>>,
@@ -518,6 +519,15 @@ impl Dispatchers {
         self.delivered.lock().entry(id).or_default().clone()
     }
 
+    /// Leaves the count of seeks to the dispatcher that takes the leases over, since their handles have it.
+    pub(crate) fn leave_seeks(&self, id: SubscriptionId, seeks: u8) {
+        self.seeks.lock().insert(id, seeks);
+    }
+
+    pub(crate) fn take_seeks(&self, id: SubscriptionId) -> u8 {
+        self.seeks.lock().remove(&id).unwrap_or(0)
+    }
+
     pub(crate) fn count_removed(&self, id: SubscriptionId, more: Removed) {
         let mut all = self.removed.lock();
         let sum = all.entry(id).or_default();
@@ -535,6 +545,7 @@ impl Dispatchers {
     pub(crate) fn end(&self, id: SubscriptionId) {
         self.removed.lock().remove(&id);
         self.delivered.lock().remove(&id);
+        self.seeks.lock().remove(&id);
         self.marked.lock().remove(&id);
         if let Some(entry) = self.entries.lock().remove(&id) {
             entry.deleted.cancel();

@@ -56,6 +56,11 @@ impl<B: Batch> Core<B> {
         self.records.generation() as u8
     }
 
+    /// Continues the [count](Self::seeks) of the dispatcher before it, whose handles so stay valid. Call it first.
+    pub fn on_seeks_before(&mut self, seeks: u8) {
+        self.records.continue_at(seeks.into());
+    }
+
     /// The name of the single consumer that receives the messages, if there is one.
     #[must_use]
     pub fn active_name(&self) -> Option<&str> {

@@ -6,7 +6,7 @@ use geminga_metadata::keys;
 use geminga_proto::{
     admin::v1::CreateNamespaceRequest,
     names::SubscriptionName,
-    v1::{SubscriptionSettings, SubscriptionType},
+    v1::{ReadFrom, SeekRequest, SubscriptionSettings, SubscriptionType, read_from::From as Place},
 };
 use geminga_rocketmq::pb::{self, Code, Role, System};
 
@@ -295,6 +295,21 @@ async fn a_group_that_a_consumer_creates_keeps_order_from_its_first_fifo_message
     client.receive(without_waiting(simple("u", "g"))).await;
     let further = pair.cluster.subscription("public/default/u", "g").await;
     assert_eq!(further.settings.expect("settings").r#type(), SubscriptionType::Shared);
+}
+
+#[tokio::test]
+async fn a_lease_from_after_a_seek_outlasts_the_change_to_fifo() {
+    let (cluster, client) = started().await;
+    client.send("ordinary", System::default()).await;
+    let revoked = only(&client, simple("t", "g")).await;
+    let to = Some(ReadFrom { from: Some(Place::Offset(0)) });
+    let seek = SeekRequest { topic: TOPIC.into(), subscription: "g".into(), segment: Some(0), to };
+    cluster.client().await.subscriber().seek(seek).await.expect("sought");
+    let held = only(&client, simple("t", "g")).await;
+    client.send("1", System { message_group: Some("order".into()), ..System::default() }).await;
+    assert_eq!(bodies(&client.receive(simple("t", "g")).await), ["1"]);
+    assert_eq!(client.ack("g", &revoked).await, Code::InvalidReceiptHandle);
+    assert_eq!(client.ack("g", &held).await, Code::Ok);
 }
 
 #[tokio::test]

@@ -230,6 +230,7 @@ impl Dispatcher {
         let (end, now) = (ledger.next_offset().0, shared.catalog.now_ms());
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
+        core.on_seeks_before(segment.dispatchers().take_seeks(subscription.id));
         core.on_window(true);
         core.on_topic(&segment.topic().to_string());
         if segment.has_stopped_deliveries() {
@@ -372,8 +373,7 @@ impl Dispatcher {
             Over::OtherType => {
                 self.write_leases().await;
                 let next = policy(&self.settings_updates.borrow().1).ok().map(|next| next.kind);
-                // The next dispatcher counts seeks from 0, so it would refuse the handles of later ones.
-                let next = next.filter(|_| self.core.seeks() == 0);
+                self.segment.dispatchers().leave_seeks(self.id, self.core.seeks());
                 self.forget_consumers(next).await;
                 modes::other_type()
             }

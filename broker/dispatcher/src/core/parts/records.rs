@@ -157,6 +157,10 @@ impl Records {
         self.generation
     }
 
+    pub(crate) fn continue_at(&mut self, generation: u64) {
+        self.generation = generation;
+    }
+
     pub(crate) fn was_reset(&mut self) {
         self.generation += 1;
     }
