@@ -20,6 +20,8 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
     private static final String NAME = "bench";
     /** Sends in flight. */
     private static final int WINDOW = 256;
+    /** Each queue of a suspended consumer looks once a second whether it may pull again. That wait is not counted. */
+    private static final int RESUME_MS = 1_200;
 
     void run() throws Exception {
         System.setProperty("rocketmq.log.root", Machine.WORK.toString());
@@ -62,6 +64,7 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
         private final DefaultMQProducer producer = new DefaultMQProducer(NAME);
         private final DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(NAME);
         private final LongAdder consumed = new LongAdder();
+        private volatile CompletableFuture<Void> mayConsume = new CompletableFuture<>();
         private long sent;
 
         Load(Server server, String nameServer) throws Exception {
@@ -78,6 +81,7 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
             consumer.setNamesrvAddr(nameServer);
             consumer.subscribe(NAME, "*");
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                mayConsume.join();
                 consumed.add(messages.size());
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
@@ -88,8 +92,9 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
         Map<Figure, Double> run(int seconds) throws Exception {
             consumer.suspend();
             Map<Figure, Double> sending = server.measure(() -> send(seconds));
+            mayConsume = new CompletableFuture<>();
             consumer.resume();
-            consumeUntil(consumed.sum() + 1); // it takes up to a second to notice
+            Thread.sleep(RESUME_MS);
             Map<Figure, Double> consuming = server.measure(() -> consumeUntil(sent));
             return Map.of(Figure.PRODUCED, sending.get(Figure.RATE), Figure.PRODUCE_CPU, sending.get(Figure.CPU),
                 Figure.FETCHED, consuming.get(Figure.RATE), Figure.FETCH_CPU, consuming.get(Figure.CPU));
@@ -112,6 +117,7 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
         /** Returns how many messages it waited for. */
         private long consumeUntil(long total) throws Exception {
             long missing = total - consumed.sum();
+            mayConsume.complete(null);
             for (long begun = System.nanoTime(); consumed.sum() < total; Thread.sleep(2)) {
                 if (Machine.secondsSince(begun) > Machine.TIMEOUT) throw new TimeoutException("consumed only " + consumed + " of " + total);
             }
