@@ -1,6 +1,6 @@
 //! The state that all calls of a broker share, and the client of one call.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use geminga_core::{CoreHandle, Session};
 use geminga_proto::names::TopicName;
@@ -22,6 +22,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: RocketMqMetrics,
     pub(crate) clients: Mutex<Clients>,
     pub(crate) checkers: Checkers,
+    /// The groups whose retries of remoting clients are being handed over.
+    pub(crate) handovers: Mutex<BTreeSet<Group>>,
     /// True from just before the drain. Each Telemetry stream holds a receiver until it has renewed its client's leases.
     pub(crate) stopping: watch::Sender<bool>,
 }

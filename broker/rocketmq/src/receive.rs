@@ -22,6 +22,7 @@ use crate::{
     groups, heartbeats, message,
     names::Group,
     pb::{self, Time},
+    remoting::hand_over_retries,
     settle::{give_back, giving_back, invisible_ms, receipt_handle},
 };
 
@@ -168,6 +169,7 @@ async fn take(
             }
             received => received?.messages,
         };
+        hand_over_retries(caller, group);
         // The core ends a wait early when the caller's token has expired.
         let is_cut_short = all.is_empty() && began.elapsed() < Duration::from_millis(wait_ms);
         if all.is_empty() && passed > 0 {

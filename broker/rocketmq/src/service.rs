@@ -58,6 +58,7 @@ pub fn service(core: &CoreHandle, metrics: RocketMqMetrics) -> (Calls, Stop) {
         metrics,
         clients: Clients::new(core.group_memory()).into(),
         checkers: Default::default(),
+        handovers: Default::default(),
         stopping: stopping.clone(),
     };
     let bytes_max = core.config().limits.batch_bytes_max as usize + FRAME_OVERHEAD_BYTES;

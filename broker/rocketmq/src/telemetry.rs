@@ -170,15 +170,7 @@ async fn subscribe(
 ) -> Result<Option<Subscription>, Refusal> {
     let Ok(group) = caller.group(subscribed.topic.as_ref(), group) else { return Ok(None) };
     match groups::find(caller, &group).await {
-        Ok((_, found)) => {
-            let retries = format!("{}/{}~retry", group.topic.namespace(), group.name);
-            if let Ok(name) = TopicName::parse(&retries)
-                && let Ok(Some(_)) = caller.session.group_log(&name, 0, &group.name).await
-            {
-                tracing::warn!(topic = %retries, "a RocketMQ group has retries of remoting clients, which a gRPC consumer gets only if it subscribes to this topic; delete it once they are done");
-            }
-            Ok(Some(found))
-        }
+        Ok((_, found)) => Ok(Some(found)),
         Err(refusal)
             if refusal.is_transient()
                 || refusal.is_of_standby_namespace()

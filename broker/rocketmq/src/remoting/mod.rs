@@ -34,7 +34,10 @@ use futures::future::BoxFuture;
 use geminga_core::{Accepted, CoreHandle, Protocol, Socket, config::ROCKETMQ};
 use geminga_runtime::watch;
 
-pub(crate) use self::client::{Client, Request};
+pub(crate) use self::{
+    client::{Client, Request},
+    pull::hand_over_retries,
+};
 pub use self::{
     codec::{Command, Format, Response},
     failure::{Code, Failure},

@@ -543,6 +543,37 @@ async fn a_group_moves_between_both_protocols_and_can_be_sought_once_its_members
 }
 
 #[tokio::test]
+async fn pending_retries_follow_a_group_to_grpc_clients_once_and_reach_no_other_group() {
+    let pair = Pair::start(listening).await;
+    let cluster = &pair.cluster;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let clients = [Mq::of(cluster.broker()).await, Mq::of(&pair.other).await];
+    let mut member = Member::join(cluster, "g", PUSH, "*").await;
+    let mut other = Member::join(cluster, "other", PUSH, "*").await;
+    assert_eq!((member.offset("t").await, other.offset("t").await), (Some(0), Some(0)));
+    send(cluster, "abc").await;
+    for offset in [0, 2] {
+        let got = member.next("t", offset).await;
+        assert_eq!(member.send_back(&got).await, 0);
+    }
+    assert_eq!(member.commit(3).await, 0);
+    member.leave("*").await;
+
+    let one = || pb::ReceiveRequest { batch_size: 1, ..simple("t", "g") };
+    let (first, second) = tokio::join!(clients[0].receive(one()), clients[1].receive(one()));
+    let mut received = [first, second].concat();
+    received.sort_by_key(|message| message.body.clone());
+    assert_eq!(bodies(&received), ["a", "c"]);
+    assert!(received.iter().all(|message| message.properties.is_empty()), "{received:?}");
+    let retries = async || cluster.subscription("public/default/g~retry", "g").await;
+    eventually("they are settled", async || retries().await.cursors[0].backlog_messages == 0).await;
+    send(cluster, "d").await;
+    assert_eq!(bodies(&clients[0].receive(simple("t", "g")).await), ["d"]);
+    let next = other.next("t", 3).await;
+    assert_eq!((next.offset, next.body.as_str()), (5, "d"));
+}
+
+#[tokio::test]
 async fn a_message_without_a_value_has_a_body_that_every_client_can_take() {
     let (cluster, _) = started().await;
     send_all(&cluster, vec![Message { key: Some("k".into()), ..Message::default() }]).await;

@@ -8,14 +8,18 @@ use geminga_proto::{
     ids::SegmentId,
     internal::v1::{
         LogRead,
-        segment_request::{CommitOffset, CountLetter, ReadLog},
+        segment_request::{
+            CommitOffset, CountLetter, DescribeCursor, ReadLog, ReadProducers, SkipOffsets,
+            StoreReplayed,
+        },
     },
     names::{NamespaceName, SubscriptionName, TopicName},
+    outputs,
     reason::Reason,
     storage::v1::Commit,
     v1::{
-        Policies, PullRequest, ReadFrom, SubscriptionSettings, SubscriptionType,
-        read_from::From as Place,
+        Batch, OffsetRange, Policies, PullRequest, ReadFrom, Record, SubscriptionSettings,
+        SubscriptionType, read_from::From as Place,
     },
 };
 use geminga_runtime::boxed;
@@ -131,6 +135,13 @@ impl Session {
         let id = topic.segment(segment)?;
         let granted = pull.subscription;
         Ok(Some(GroupLog { session: self.clone(), topic, id, subscription, granted }))
+    }
+
+    /// Whether the metadata cache has the retry topic of a group that consumes this topic. The caller need not see it.
+    #[must_use]
+    pub fn has_retry_topic(&self, beside: &TopicName, group: &SubscriptionName) -> bool {
+        let cache = &self.shared.metadata_cache;
+        retry_name(beside, group).is_ok_and(|name| cache.topic_named(&name).is_some())
     }
 
     /// Whether the caller may consume any topic of the namespace under this name.
@@ -315,6 +326,67 @@ impl GroupLog {
         let start = (Start::Earliest, true);
         lifecycle::create_subscription(shared, &topic, group, start, Some(&settings), &[]).await?;
         Ok(Arc::new(topic))
+    }
+
+    /// Whether a member or a worker consumes the segment.
+    ///
+    /// # Errors
+    /// As [`Self::position`].
+    #[boxed]
+    pub async fn has_consumers(&self) -> Result<bool, Refusal> {
+        let call = DescribeCursor { subscription: self.existing()?.id.0 };
+        let reply = relay::ask(&self.session.shared, self.id, call).await?;
+        Ok(reply.cursor.is_some_and(|cursor| cursor.consumers > 0))
+    }
+
+    /// Durably settles one message.
+    ///
+    /// # Errors
+    /// CONSUMER_EXISTS while a member pulls; as [`Self::position`].
+    #[boxed]
+    pub async fn skip(&self, offset: u64) -> Result<(), Refusal> {
+        let ranges = vec![OffsetRange { first: offset, last: offset }];
+        let call = SkipOffsets { name: self.existing()?.name.to_string(), ranges };
+        relay::ask(&self.session.shared, self.id, call).await.map(drop)
+    }
+
+    /// Appends a retry to this topic, for this group only, as a replay would (L9). It is stored once, if every caller takes the retries
+    /// in order, and [skips](Self::skip) each before the next.
+    ///
+    /// # Errors
+    /// BUSY if another caller came first; SUBSCRIPTION_NOT_FOUND; a refusal of the message.
+    #[boxed]
+    pub async fn take_back(
+        &self,
+        retries: &GroupLog,
+        offset: u64,
+        stored_ms: u64,
+        record: Record,
+    ) -> Result<(), Refusal> {
+        let (shared, topic) = (&self.session.shared, &self.topic);
+        let key = record.key.as_deref().filter(|_| !topic.has_custom_placement());
+        let to = topic.segment(key.map_or(self.id.segment, |key| topic.segment_of_key(key)))?;
+        let producer = outputs::producer_name("retries~resend", retries.topic.id.0, 0);
+        // With the time, because a restore may give the offset to another message.
+        let checkpoint = [offset.to_be_bytes(), stored_ms.to_be_bytes()].concat();
+        let call = ReadProducers { names: vec![producer.clone()] };
+        let last = relay::ask(shared, to, call).await?.pop().unwrap_or_default();
+        let read = retries.read(offset, 1, ReadFor::Forward).await?;
+        let open = read.deliveries.first().and_then(|it| it.deliver.first());
+        let is_settled = open.map_or(read.next, |run| run.first) > offset;
+        if is_settled || last.checkpoint == checkpoint {
+            return Ok(());
+        }
+        let sequence = last.sequence.saturating_add(1);
+        let batch = messages::batch(vec![record.into()], (sequence, sequence));
+        let call = StoreReplayed {
+            producer,
+            batch: Some(Batch { layout_epoch: topic.layout_epoch, ..batch }),
+            addressee: self.existing()?.id.0,
+            checkpoint: checkpoint.into(),
+        };
+        relay::ask(shared, to, call).await?;
+        Ok(())
     }
 
     /// Stores a message in the subscription's dead-letter topic.

@@ -4,10 +4,12 @@
 //! offsets.rs  where a member begins, and its commits
 //! serve.rs    a pull ◄─ ahead.rs: batches that were read and not pulled yet
 //! retries.rs  messages that come back: to the group's retry topic, or its dead letters
+//! handover.rs the retries of a group that has changed to gRPC clients
 //! queues.rs   a connection's state for each queue: those batches, its presence, commits on their way
 //! ```
 
 mod ahead;
+mod handover;
 mod offsets;
 mod queues;
 mod retries;
@@ -19,6 +21,7 @@ use geminga_core::{GroupLog, Refusal};
 use geminga_proto::{names::TopicName, reason::Reason, v1::SubscriptionType};
 
 pub(crate) use self::{
+    handover::hand_over_retries,
     offsets::{earliest_time, max_offset, min_offset, query_offset, search_offset, update_offset},
     queues::{OfClient, left},
     retries::{send_back, send_to_retry},

@@ -2,7 +2,7 @@
 //! `geminga sub dlq` knows its origin, and a replay begins with the first attempt.
 
 use bytes::Bytes;
-use geminga_core::{GroupLog, ReadFor, messages::Outgoing};
+use geminga_core::{GroupLog, ReadFor, Refusal, messages::Outgoing};
 use geminga_proto::{
     access::{Action, Scope},
     dead_letter::{
@@ -66,7 +66,7 @@ impl Position {
     }
 }
 
-fn is_note(name: &str) -> bool {
+pub(super) fn is_note(name: &str) -> bool {
     name == DEFERRED_MS || (dead_letter::is_note(name) && name != UNDECODABLE)
 }
 
@@ -85,6 +85,13 @@ pub(super) fn origin(group: &GroupName, content: &Content<'_>) -> Option<(Target
     let topic = TopicName::parse(&content.parsed::<String>(ORIGIN_TOPIC)?).ok()?;
     let queue = content.parsed(ORIGIN_SEGMENT).unwrap_or(0);
     Some((Target { queue, group: group.clone(), topic }, content.parsed(ORIGIN_OFFSET)))
+}
+
+/// Whether the original of a deferred message was recalled.
+pub(super) async fn is_recalled(origin: &GroupLog, offset: u64) -> Result<bool, Refusal> {
+    let read = origin.read(offset, 1, ReadFor::Copy).await?;
+    let is_stored = (read.first_offset..read.stable_offset).contains(&offset);
+    Ok(is_stored && Ahead::new(read).next_offset() != offset)
 }
 
 /// A message in the retry topic needs the grant for the topic that it came from.
@@ -158,7 +165,7 @@ pub(super) async fn give_up(
 }
 
 /// `named` is the target's topic as the client names it.
-fn copy((target, named): (&Target, &str), found: &Found<'_>) -> Record {
+pub(super) fn copy((target, named): (&Target, &str), found: &Found<'_>) -> Record {
     let Found { offset, stored_ms, content, .. } = found;
     let mut record = Record {
         key: content.key.map(Bytes::copy_from_slice),

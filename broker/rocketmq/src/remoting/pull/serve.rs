@@ -374,15 +374,13 @@ impl Pulling<'_> {
                 return Ok(Verdict::Pass);
             }
         }
-        let read = match origin.log(request).await {
-            Ok(Some(log)) => log.read(offset, 1, ReadFor::Copy).await?,
+        let is_recalled = match origin.log(request).await {
+            Ok(Some(log)) => retries::is_recalled(&log, offset).await?,
             Err(refusal) if refusal.is_transient() || refusal.is_of_standby_namespace() => {
                 return Err(refusal.into());
             }
-            _ => return Ok(Verdict::Deliver),
+            _ => false,
         };
-        let is_stored = (read.first_offset..read.stable_offset).contains(&offset);
-        let is_recalled = is_stored && Ahead::new(read).next_offset() != offset;
         Ok(if is_recalled { Verdict::Pass } else { Verdict::Deliver })
     }
 }
