@@ -151,6 +151,12 @@ impl Channel {
         if !self.until(is_stored).await {
             return Err(not_stored());
         }
+        self.failure.take().map_or(Ok(()), Err)?;
+        if !settling.iter().all(|id| self.is_gone_or(*id, Consumer::has_lost_no_ack)) {
+            let why =
+                "partial tx completion: an ack may not be stored, so its message may come again";
+            return Err(Failure::new(INTERNAL_ERROR, why));
+        }
         self.reply(&TxCommitOk {});
         Ok(())
     }

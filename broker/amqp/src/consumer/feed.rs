@@ -314,7 +314,7 @@ impl Feed {
                 tracing::debug!(reason = %refused.reason, cause = %refused.message, "the settle of an AMQP client was refused");
                 let retries = refused.reason != Reason::InvalidHandle.as_str()
                     && refused.reason != Reason::InvalidRequest.as_str();
-                self.held.answered(refused.token, retries);
+                self.held.refused(refused.token, retries);
                 self.retry_at = retries.then(|| Instant::now() + RETRY_PAUSE);
                 self.needs_flush |= retries;
             }

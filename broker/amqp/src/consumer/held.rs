@@ -69,6 +69,8 @@ pub(super) struct Held {
     awaited: u64,
     requeued: u64,
     last_token: u64,
+    /// An ack or a reject is no longer awaited, although it may not be stored.
+    pub has_unstored_ack: bool,
 }
 
 fn offsets(ranges: &[OffsetRange]) -> impl Iterator<Item = u64> {
@@ -122,6 +124,8 @@ impl Held {
             self.unsent.push_back(offset);
         } else if verb.comes_again() {
             self.messages.remove(&offset);
+        } else {
+            self.has_unstored_ack = true;
         }
     }
 
@@ -203,6 +207,13 @@ impl Held {
         Some(Settle { token, unawaited, verb, ..Settle::default() })
     }
 
+    /// As [`Self::answered`], for a refusal.
+    pub(super) fn refused(&mut self, token: u64, retries: bool) {
+        let is_ack = |sent: &Sent| sent.token == token && !sent.verb.comes_again();
+        self.has_unstored_ack |= !retries && self.sent.iter().any(is_ack);
+        self.answered(token, retries);
+    }
+
     /// Takes the answer to a settle. With `retries` it was refused for now, and is sent again.
     pub(super) fn answered(&mut self, token: u64, retries: bool) {
         let found = self.sent.iter().position(|sent| sent.token == token);
@@ -272,7 +283,10 @@ impl Held {
                 unsent.push_back(*offset);
                 true
             }
-            State::Settling(verb) => !verb.comes_again(),
+            State::Settling(verb) => {
+                self.has_unstored_ack |= !verb.comes_again();
+                !verb.comes_again()
+            }
             State::Unseen | State::Seen => true,
         });
         (self.unsent, self.sent, self.awaited, self.requeued) = (unsent, VecDeque::new(), 0, 0);

@@ -145,3 +145,26 @@ fn scattered_messages_are_all_claimed_within_the_limit_of_ranges() {
     let sizes: Vec<usize> = held.claims().iter().map(|claim| claim.ranges.len()).collect();
     assert_eq!(sizes, [CLAIM_RANGES_MAX, 1]);
 }
+
+#[test]
+fn an_ack_that_is_refused_or_has_lost_its_claim_does_not_count_as_stored() {
+    for verb in [Verb::Accept, Verb::Requeue] {
+        for fate in ["stored", "refused", "unclaimed before", "unclaimed after"] {
+            let mut held = Held::default();
+            held.arrive(&[OffsetRange { first: 0, last: 0 }], &Bytes::from_static(b"handle"));
+            assert!(held.show(0));
+            if fate == "unclaimed before" {
+                held.resume(&[]);
+            }
+            held.settle(0, verb);
+            match (held.next_settle(), fate) {
+                (Some(settle), "stored") => held.answered(settle.token, false),
+                (Some(settle), "refused") => held.refused(settle.token, false),
+                (Some(_), _) => held.resume(&[]),
+                (None, _) => {}
+            }
+            assert!(held.is_settled());
+            assert_eq!(held.has_unstored_ack, verb == Verb::Accept && fate != "stored", "{fate}");
+        }
+    }
+}

@@ -222,7 +222,11 @@ impl Consumer {
         }
     }
 
-    /// Whether its acks, requeues and rejects are stored.
+    pub(crate) fn has_lost_no_ack(&self) -> bool {
+        self.feeds.iter().all(|feed| !feed.held.has_unstored_ack)
+    }
+
+    /// Whether none of its acks, requeues and rejects awaits an answer.
     pub(crate) fn is_settled(&self) -> bool {
         self.feeds.iter().all(|feed| feed.held.is_settled())
     }
