@@ -19,7 +19,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -68,6 +68,7 @@ pub(crate) struct View {
     segment: SegmentId,
     /// Identifies this view in the caches.
     number: u64,
+    pub(crate) is_unpaced: AtomicBool,
     tail: Tail,
     list: Mutex<Arc<List>>,
     /// That of the list, without its lock.
@@ -100,6 +101,7 @@ impl View {
             role: list.role.clone(),
             list: Mutex::new(Arc::new(list)),
             floor: AtomicU64::new(0),
+            is_unpaced: AtomicBool::new(false),
             open: Mutex::default(),
             closed: Mutex::default(),
             index: Mutex::default(),

@@ -116,7 +116,7 @@ impl Pace {
 
     /// Counts a read, and returns the time until its turn.
     pub(crate) fn take(&self, bytes: u64, now: Instant) -> Option<Duration> {
-        self.holds(now).then(|| self.state.lock().take(bytes, now - self.origin))?
+        (bytes > 0 && self.holds(now)).then(|| self.state.lock().take(bytes, now - self.origin))?
     }
 
     fn holds(&self, now: Instant) -> bool {

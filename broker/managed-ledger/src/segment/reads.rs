@@ -4,7 +4,10 @@
 //! Transactions are filtered here, for every protocol (I21). A read takes the last stable offset first and looks outcomes up last. The
 //! owner notes an outcome before it ends the transaction, so no read can miss one.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use geminga_proto::{
     ids::Offset,
@@ -243,6 +246,11 @@ impl ManagedLedger {
             (Err(_), Status::Fenced(_)) => Err(ReadError::Fenced),
             _ => answer,
         }
+    }
+
+    /// For a log whose readers hold publishes up: until it closes, they never wait for their turn (RD8).
+    pub fn exempt_from_pace(&self) {
+        self.shared.view.is_unpaced.store(true, Relaxed);
     }
 
     /// As [`Self::read`], each batch in the format of its producer.

@@ -247,3 +247,14 @@ async fn an_application_that_publishes_what_it_reads_does_not_hold_itself_back()
     };
     scene.run(test).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_readers_of_an_exempt_log_never_wait() {
+    let scene = Scene::new().await;
+    scene.backlogs.iter().for_each(ManagedLedger::exempt_from_pace);
+    let test = async {
+        let (_, percent) = scene.drain_during(publish(&scene.live, 2)).await;
+        assert!(percent > 0 && scene.node.metrics.catch_up_paced.get() <= 0.0);
+    };
+    scene.run(test).await;
+}
