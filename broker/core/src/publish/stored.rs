@@ -19,7 +19,7 @@ pub(super) fn receipt(segment: &Segment, hi_sequence: u64, stored: &Stored) -> R
         base_offset: stored.base_offset.map_or(u64::MAX, |offset| offset.0),
         count: stored.count,
         level: segment.ledger().level().into(),
-        epoch: segment.epoch().0,
+        epoch: segment.ledger().client_epoch().0,
         duplicate: stored.duplicate,
     }
 }

@@ -333,7 +333,7 @@ impl Reader {
         let opened = ConsumeOpened {
             mark_delete_next: self.next,
             layout_epoch: self.layout_epoch,
-            epoch: self.segment.epoch().0,
+            epoch: self.segment.ledger().client_epoch().0,
             compacted_to: match self.compacted {
                 Some(_) => self.segment.ledger().compaction().compacted_to.0,
                 None => 0,

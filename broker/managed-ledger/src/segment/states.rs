@@ -2,7 +2,11 @@
 //! the log be trimmed.
 
 use bytes::Bytes;
-use geminga_proto::{ids::Offset, internal::v1::SegmentState, storage::v1::Copied};
+use geminga_proto::{
+    ids::{Epoch, Offset, generation_base_64},
+    internal::v1::SegmentState,
+    storage::v1::Copied,
+};
 use geminga_runtime::boxed;
 use tokio::sync::oneshot;
 
@@ -30,6 +34,13 @@ impl ManagedLedger {
     #[must_use]
     pub fn term(&self) -> Option<u64> {
         list::cuts(self.role()).last().map(|cut| cut.term)
+    }
+
+    /// The owner epoch that clients and handles get. It also rises across a switch to a cluster of a lower generation.
+    #[must_use]
+    pub fn client_epoch(&self) -> Epoch {
+        let shift = generation_base_64(self.role().generation_shift.to_le_bytes()[0]);
+        Epoch(self.epoch().0.wrapping_add(shift))
     }
 
     /// Changes with each restore or forced promotion, after which cursors may use their numbers again. A switch keeps it.

@@ -225,6 +225,7 @@ async fn a_switch_keeps_the_numbering_of_another_generation_and_a_restore_or_a_t
     for is_standby in [false, true, false] {
         copy.turn(is_standby, 0).await;
         assert_eq!((source.log.numbering(), copy.log.numbering()), (1, 1));
+        assert!(copy.log.client_epoch() > source.log.client_epoch());
     }
     copy.turn(false, 1).await;
     assert_eq!(copy.log.numbering(), 2);

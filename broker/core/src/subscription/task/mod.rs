@@ -226,7 +226,11 @@ impl Dispatcher {
         let limits = &shared.config.limits;
         let ledger = segment.ledger();
         let restored = durable::restored(ledger, subscription.id).ok_or_else(deleted)?;
-        let owner = Owner { epoch: segment.epoch().0, segment: segment.id().segment, segments: 1 };
+        let owner = Owner {
+            epoch: segment.ledger().client_epoch().0,
+            segment: segment.id().segment,
+            segments: 1,
+        };
         let (end, now) = (ledger.next_offset().0, shared.catalog.now_ms());
         let policy = policy(&subscription.settings)?;
         let mut core = Core::new(policy, core_limits(limits), owner, restored, (end, now));
@@ -249,7 +253,7 @@ impl Dispatcher {
         seen.lock().idle_before = segment.take_idle_time(subscription.id);
         let (inbox, began) = (Inbox::default(), Instant::now());
         Ok(Self {
-            members: Consumers::new(&ledger.handle_key(), segment.epoch(), subscription.id),
+            members: Consumers::new(&ledger.handle_key(), ledger.client_epoch(), subscription.id),
             id: subscription.id,
             name: subscription.name.clone(),
             settings: subscription.settings.clone(),
