@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     entry_header,
-    list::{Counts, List, Listed, ListedState, Log, decode_rows},
+    list::{Counts, List, Listed, ListedState, Log, TERM_OFFSETS, decode_rows},
     takeover::OFFSETS_OF_UNKNOWN_END,
 };
 
@@ -282,7 +282,17 @@ impl Change<'_> {
     async fn note_lost(&mut self, next: Offset) -> Result<(), SalvageError> {
         let end = self.list.closed_end();
         let lost = self.lost_between(end, next).await?;
-        self.done.lost_messages += next.0 - end.0;
+        let (missing, is_paired) = (next.0 - end.0, self.salvage.known_topics.start > 0);
+        // The backup lacks the cuts of later forced promotions (SB8).
+        match missing % TERM_OFFSETS {
+            _ if !is_paired => self.done.lost_messages += missing,
+            lost if lost < TERM_OFFSETS / 2 => self.done.lost_messages += lost,
+            // A cut began in a tail of unknown length (SB9).
+            _ => {
+                self.done.open_ends += 1;
+                self.done.uncounted_losses += 1;
+            }
+        }
         lost.into_iter().for_each(|lost| self.push(Log::Data, lost));
         Ok(())
     }

@@ -20,6 +20,7 @@ async fn restore_from(cluster: &mut Cluster, backup: &Backup) {
     let store = parts.store.clone();
     let report = Box::pin(restore::finish(parts)).await.expect("restored");
     assert_eq!(report.namespaces_on_standby, [NAMESPACE]);
+    assert_eq!(report.salvaged.lost_messages, 0);
     restore::confirm(&store).await.expect("confirmed");
     Box::pin(cluster.start_broker(|settings| settings.broker.listeners[0].listen = address)).await;
     reaches(cluster, MirrorState::NeedsFailBack).await;
@@ -55,4 +56,14 @@ async fn a_restored_source_stops_its_standby_and_is_writable_once_promoted() {
     publish(&regions.east, 1).await;
     Box::pin(regions.pair()).await;
     reaches(&regions.east, MirrorState::Writable).await;
+}
+
+#[tokio::test]
+async fn a_backup_from_before_a_forced_promotion_counts_no_skipped_offset_as_lost() {
+    let Regions { mut east, mut west } = Box::pin(paired()).await;
+    let backup = west.backup().await;
+    east.kill().await;
+    force(&west).await;
+    publish(&west, 1).await;
+    restore_from(&mut west, &backup).await;
 }
