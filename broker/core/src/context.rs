@@ -210,7 +210,7 @@ impl Context {
         }
     }
 
-    /// A standby that needs a fail-back copies nothing, so it also ends the streams that only read (SB12).
+    /// A standby that copies nothing also ends the streams that only read (SB12).
     fn check_stream(&self, connection: &Connection) -> Result<(), Refusal> {
         self.check_admitted_writable(connection, false)?;
         let (pairings, pass) = (self.catalog.pairings(), connection.pass());
@@ -221,7 +221,7 @@ impl Context {
         needs
             .iter()
             .filter_map(|(_, scope)| scope.namespace())
-            .filter(|name| pairings.get(name).is_some_and(|it| it.needs_fail_back))
+            .filter(|name| pairings.is_left_behind(name))
             .try_for_each(|name| pairings.check_writable(name))
     }
 

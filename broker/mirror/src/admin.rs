@@ -405,6 +405,15 @@ impl MirrorsAdmin {
             if connects || mirror.link.is_err() {
                 mirror.theirs().await?;
             }
+            // New settings are the answer to missed offsets, so the alert ends until more are missed.
+            if definition.spec != stored.definition.spec && !stored.course.missed.is_empty() {
+                let snapshot = mirror.snapshot().await?;
+                let mut course = snapshot.stored.course.clone();
+                course.missed.clear();
+                if !mirror.steer(&snapshot, course, None).await? {
+                    return Err(store::conflict());
+                }
+            }
         } else {
             let mirror = self.trial(name, &definition)?;
             if connects {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::join;
 use geminga_core::{Refusal, extension::follow};
 use geminga_metadata::{Revision, keys};
-use geminga_proto::storage::v1::MirrorDefinition;
+use geminga_proto::{names::NamespaceName, storage::v1::MirrorDefinition};
 use geminga_runtime::boxed;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -62,6 +62,11 @@ impl Runner {
         let following = follow(Arc::clone(access.store()), keys::mirrors(), move |seen| {
             cache.send_modify(|all| store::apply(all, &seen));
             let all = cache.borrow();
+            let sources =
+                all.values().filter_map(|it| spec::cluster_of(it.definition.spec.as_ref()));
+            let names = sources.flat_map(|source| &source.namespaces);
+            let names = names.filter_map(|name| NamespaceName::parse(name).ok());
+            access.cached_pairings().set_mirrored(&names.collect());
             started.retain(|name, revision| all.get(name).and_then(runnable) == Some(*revision));
             for (name, stored) in all.iter() {
                 let Some(revision) = runnable(stored) else { continue };

@@ -154,7 +154,16 @@ impl CoreAccess {
         };
         let mut reserved = Vec::new();
         for (tenant, cost) in &plan.costs {
-            reserved.push(lifecycle::memory::reserve(shared, tenant, *cost)?);
+            match lifecycle::memory::reserve(shared, tenant, *cost) {
+                // The deletions go first, and may free the memory.
+                Err(_) if deletable.is_empty() && !plan.imported.kept.is_empty() => {
+                    let mut topics = self.topics_in(&fence.namespaces).await?;
+                    topics.retain(|topic| source.topics.contains_key(&topic.id));
+                    let kept = plan.imported.kept;
+                    return Ok(Imported { awaits: Vec::new(), kept, topics, changes: deleted });
+                }
+                reservation => reserved.push(reservation?),
+            }
         }
         for txn in plan.txns {
             shared.catalog.write_copy(fence, txn).await?;

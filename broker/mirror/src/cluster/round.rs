@@ -36,11 +36,11 @@ use super::{
 };
 use crate::store;
 
-/// A fact of a refusal: the copy has all but open transactions, which the switch is about to drain.
-pub(crate) const ONLY_TRANSACTIONS: &str = "only_transactions";
+/// A fact of a refusal: only open transactions or deletions hold the round back, and the switch is about to end them.
+pub(crate) const ENDS_WITH_TURN: &str = "ends_with_turn";
 /// While no copy moves, the source is asked this often whether it still has the awaited topics.
 const DELETIONS_EVERY: Duration = Duration::from_millis(250);
-/// The waits for all ends before one step. There is a limit, since a source may delete an uncopied topic during each.
+/// The waits for all ends before one step. If the source deletes an uncopied topic during each, the round fails.
 const PASSES_MAX: usize = 3;
 const REVIEW_AFTER: Duration = Duration::from_secs(1);
 /// A round whose copies stand still for so long fails, and frees its memory.
@@ -186,7 +186,7 @@ impl Leader {
     pub(crate) async fn round(&mut self, history: History) -> Result<(), Refusal> {
         let began_at_ms = self.mirror.now_ms();
         self.begin().await?;
-        self.copy_catalog(history).await?;
+        self.catch_up(false, history).await?;
         let ids = Vec::from_iter(self.known.segments.keys().copied());
         let mut done = 0;
         while done < ids.len() {
@@ -197,12 +197,7 @@ impl Leader {
                 self.reach(&states, history).await?;
             } else {
                 // An ack may stand for a message in any topic, also in one that is newer than the catalog here.
-                for _ in 0..PASSES_MAX {
-                    self.copy_catalog(history).await?;
-                    if self.reach_all(history).await? {
-                        break;
-                    }
-                }
+                self.catch_up(true, history).await?;
             }
             // After an error the next round continues with the rest.
             for some in states.chunks(STATES_AT_ONCE) {
@@ -258,16 +253,30 @@ impl Leader {
         Ok(())
     }
 
-    /// A deletion stands for the acks of all its messages, so it waits like them.
+    /// Copies the catalog, and `for_acks` then waits for all ends.
     #[boxed]
-    async fn copy_catalog(&mut self, history: History) -> Result<(), Refusal> {
+    async fn catch_up(&mut self, for_acks: bool, history: History) -> Result<(), Refusal> {
+        for _ in 0..PASSES_MAX {
+            if self.copy_catalog(history).await? && (!for_acks || self.reach_all(history).await?) {
+                return Ok(());
+            }
+        }
+        let why = "the source keeps deleting topics before they are copied, so acks and deletions wait: raise the bandwidth limit, or move short-lived topics to another namespace";
+        Err(not_ready(why).with(ENDS_WITH_TURN, true))
+    }
+
+    /// A deletion stands for the acks of all its messages, so it waits like them. False as for [`Self::reach`].
+    #[boxed]
+    async fn copy_catalog(&mut self, history: History) -> Result<bool, Refusal> {
         self.import_with_children(&BTreeSet::new(), history).await?;
         let deletable = take(&mut self.known.kept);
         if !deletable.is_empty() {
-            self.reach_all(history).await?;
+            if !self.reach_all(history).await? {
+                return Ok(false);
+            }
             self.import_with_children(&deletable, history).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     #[boxed]
@@ -427,7 +436,7 @@ impl Leader {
             self.snapshot.wish() == Wish::Switch && self.snapshot.stored.course.turned_at_ms == 0;
         self.report.waiting_for = match &offered {
             None if is_catching_up => {
-                return Err(not_ready("transactions are open").with(ONLY_TRANSACTIONS, true));
+                return Err(not_ready("transactions are open").with(ENDS_WITH_TURN, true));
             }
             None => format!("an open transaction in {segment}"),
             Some(part) if moved_at.elapsed() > STUCK_AFTER => {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     mirror::{History, Mirror, Snapshot},
     not_ready,
-    round::{Leader, ONLY_TRANSACTIONS},
+    round::{ENDS_WITH_TURN, Leader},
     serve::align,
     status,
 };
@@ -157,7 +157,7 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     let Some(history) = leader.find_source().await? else { return Ok(()) };
     if course.turned_at_ms == 0 {
         match copy_all(leader, history).await {
-            Err(error) if error.fact(ONLY_TRANSACTIONS).is_none() => return Err(error),
+            Err(error) if error.fact(ENDS_WITH_TURN).is_none() => return Err(error),
             Ok(()) if leader.waited > CAUGHT_UP_WITHIN => return Ok(()),
             _ => course.turned_at_ms = mirror.now_ms(),
         }

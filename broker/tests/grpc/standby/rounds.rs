@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use geminga_proto::{
     admin::v1::{self as pb, MirrorState},
     reason::Reason,
-    v1::Policies,
+    v1::{BeginTransactionRequest, OpenConsume, Policies, ReadFrom, read_from},
 };
 
 use super::{
-    NAMESPACE, Regions, TOPIC, caught_up, creation, describe, mirrors,
+    NAMESPACE, Regions, TOPIC, caught_up, creation, describe, force, mirrors,
     mirrors::{
         OUTPUT, acknowledge_the_second, offsets, open_transaction, paired, publish, waits_for,
     },
@@ -62,6 +62,44 @@ async fn a_round_stops_waiting_for_a_deleted_topic_before_the_next_copy_of_the_c
     waits_for(&west, "an open transaction").await;
     delete_topic(&east, OUTPUT).await;
     eventually("the copy is deleted", async || describe(&west).await.topics.is_empty()).await;
+}
+
+#[tokio::test]
+async fn an_ack_waits_however_many_uncopied_topics_the_source_deletes() {
+    let Regions { east, mut west } = Box::pin(paired()).await;
+    west.kill().await;
+    acknowledge_the_second(&east).await;
+    let (client, name) = (east.client().await, |step: u32| format!("{NAMESPACE}/step-{step}"));
+    for step in 0..8 {
+        let (topic, namespace) = (name(step), NAMESPACE.into());
+        client.topic(&topic, 1).await;
+        let begin =
+            BeginTransactionRequest { namespace, timeout_ms: 600_000, ..Default::default() };
+        let txn = client.transactions().begin(begin).await.expect("begun").into_inner().txn;
+        client.producer(&topic).await.publish_in(&txn, 1, "open").await;
+        match step {
+            0 => Box::pin(west.start_broker(|_| {})).await,
+            _ => delete_topic(&east, &name(step - 1)).await,
+        }
+        waits_for(&west, &topic).await;
+    }
+    force(&west).await;
+    let mut consumer = west.client().await.consumer(TOPIC, "s").await;
+    assert_eq!(consumer.deliveries(3).await, [0, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_new_topic_gets_the_memory_of_a_deleted_one() {
+    let Regions { east, mut west } = Regions::start().await;
+    east.client().await.topic(TOPIC, 64).await;
+    create(&west, creation(source_of(&east), "")).await;
+    west.kill().await;
+    // Each has about 32,000 bytes.
+    delete_topic(&east, TOPIC).await;
+    east.client().await.topic(OUTPUT, 64).await;
+    west.start_broker(|settings| settings.broker.limits.metadata_bytes_max = 60_000).await;
+    caught_up(&west).await;
+    assert_eq!(west.topic_id(OUTPUT).await, east.topic_id(OUTPUT).await);
 }
 
 #[tokio::test]
@@ -172,4 +210,26 @@ async fn offsets_that_were_trimmed_before_their_copy_are_reported() {
     assert!(problems.iter().any(|one| one.name.ends_with(TOPIC)), "{problems:?}");
     let alerted = || west.metric("geminga_broker_mirror_incomplete_topics");
     eventually("it alerts", async || alerted() == 1).await;
+
+    let spec = creation(source_of(&east), "").spec;
+    let request = pb::UpdateMirrorRequest { name: "m".into(), spec, credentials: None };
+    mirrors(&west).await.update_mirror(request).await.expect("updated");
+    assert!(describe(&west).await.problems.iter().all(|one| !one.name.ends_with(TOPIC)));
+}
+
+#[tokio::test]
+async fn a_switch_sends_readers_away_from_a_source_without_a_mirror() {
+    let Regions { east, west } = Regions::start().await;
+    let client = east.client().await;
+    client.topic(TOPIC, 1).await;
+    create(&west, creation(source_of(&east), "")).await;
+    switch(&west).await;
+    let reader = Some(ReadFrom { from: Some(read_from::From::Offset(0)) });
+    let open = OpenConsume { topic: TOPIC.into(), reader, ..OpenConsume::default() };
+    let read = async {
+        let mut reader = client.open_consumer(open).await?;
+        while reader.reply().await?.is_some() {}
+        Ok::<(), tonic::Status>(())
+    };
+    assert_eq!(refused(read.await), Reason::Standby);
 }

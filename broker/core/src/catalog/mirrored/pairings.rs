@@ -1,7 +1,7 @@
 //! A namespace's `Pairing` says whether it is writable in this cluster (SB1).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -52,6 +52,8 @@ pub(super) struct Cached {
     /// 0 until they are loaded.
     version: watch::Sender<u64>,
     pub paired: Mutex<Paired>,
+    /// The namespaces that a mirror of this cluster names, once they are known.
+    mirrored: Mutex<Option<BTreeSet<NamespaceName>>>,
 }
 
 impl Pairings {
@@ -85,6 +87,23 @@ impl Pairings {
             return BTreeMap::new();
         }
         self.0.by_name.read().clone()
+    }
+
+    /// Takes the namespaces that the mirrors of this cluster name.
+    pub fn set_mirrored(&self, names: &BTreeSet<NamespaceName>) {
+        let before = self.0.mirrored.lock().replace(names.clone());
+        if before.as_ref() != Some(names) && !self.all().is_empty() {
+            self.0.version.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Whether the namespace has changed sides, and copies nothing until an operator fails back or creates a mirror.
+    pub(crate) fn is_left_behind(&self, name: &NamespaceName) -> bool {
+        let lacks_mirror =
+            || self.0.mirrored.lock().as_ref().is_some_and(|all| !all.contains(name));
+        self.get(name).is_some_and(|it| {
+            it.needs_fail_back || (it.is_standby && it.ballot > 0 && lacks_mirror())
+        })
     }
 
     /// Changes with any pairing.
