@@ -44,7 +44,7 @@ const (
 	ReasonNotEnoughBookies Reason = "NOT_ENOUGH_BOOKIES"
 	// ReasonMetadataUnavailable: The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues.
 	ReasonMetadataUnavailable Reason = "METADATA_UNAVAILABLE"
-	// ReasonStandby: A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them.
+	// ReasonStandby: A mirror copies the namespace, the topic, the group's offsets or the schemas, so nobody else may change them.
 	ReasonStandby Reason = "STANDBY"
 	// ReasonOutOfSequence: The batch does not follow the last batch accepted from this producer.
 	ReasonOutOfSequence Reason = "OUT_OF_SEQUENCE"
@@ -142,7 +142,7 @@ const (
 	ReasonHalfUnknown Reason = "HALF_UNKNOWN"
 	// ReasonMirrorNotFound: The mirror does not exist.
 	ReasonMirrorNotFound Reason = "MIRROR_NOT_FOUND"
-	// ReasonMirrorNotReady: The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind.
+	// ReasonMirrorNotReady: The mirror cannot take this step now: the source is still in use, the copy is behind, or another step is under way.
 	ReasonMirrorNotReady Reason = "MIRROR_NOT_READY"
 	// ReasonSourceUnavailable: The mirror's source cannot be reached, or has refused a request.
 	ReasonSourceUnavailable Reason = "SOURCE_UNAVAILABLE"
@@ -184,7 +184,7 @@ var reasons = map[Reason]reasonFacts{
 	ReasonSegmentFenced:        {codes.Unavailable, RetrySameSequence, "Another broker took over the segment, or its ledger could not be closed; the outcome of in-flight requests is unknown.", "Reconnect and resume with the same producer; the server reports what was stored."},
 	ReasonNotEnoughBookies:     {codes.Unavailable, RetrySafe, "Fewer bookies are writable than a new ledger needs.", "Restart bookies or free disk space; the request can be retried."},
 	ReasonMetadataUnavailable:  {codes.Unavailable, RetrySafe, "The metadata store is unreachable; metadata changes must wait, but traffic on open ledgers continues.", "Retry after the given delay."},
-	ReasonStandby:              {codes.Unavailable, RetrySafe, "A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them.", "Use the mirror's source, or finish the move: geminga mirror release, geminga mirror promote."},
+	ReasonStandby:              {codes.Unavailable, RetrySafe, "A mirror copies the namespace, the topic, the group's offsets or the schemas, so nobody else may change them.", "Use the mirror's source, or move over: geminga mirror switch, release or promote."},
 	ReasonOutOfSequence:        {codes.FailedPrecondition, RetrySafe, "The batch does not follow the last batch accepted from this producer.", "Resend in order, starting after the sequence number given in the error."},
 	ReasonSequenceConflict:     {codes.InvalidArgument, RetryNever, "The batch overlaps stored or pending sequence numbers, but has different bounds.", "Never split or merge a batch on retry: resend it exactly as it was first sent."},
 	ReasonProducerFenced:       {codes.FailedPrecondition, RetryNever, "A newer stream of the same producer was opened.", "Close this producer, and give each producer its own name."},
@@ -233,7 +233,7 @@ var reasons = map[Reason]reasonFacts{
 	ReasonHalfCommitted:        {codes.FailedPrecondition, RetryNever, "The half message is committed, so it cannot be rolled back.", "Treat the message as published."},
 	ReasonHalfUnknown:          {codes.NotFound, RetryNever, "The topic has no undecided half message with this id, and no outcome of one; an outcome is kept for an hour.", "Check the id and the topic: geminga topic half ls. Before sending the message again, check whether it was published."},
 	ReasonMirrorNotFound:       {codes.NotFound, RetryNever, "The mirror does not exist.", "List the mirrors: geminga mirror list."},
-	ReasonMirrorNotReady:       {codes.FailedPrecondition, RetryNever, "The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind.", "Stop the clients that the message names, wait for the copy, and repeat the command."},
+	ReasonMirrorNotReady:       {codes.FailedPrecondition, RetryNever, "The mirror cannot take this step now: the source is still in use, the copy is behind, or another step is under way.", "Do what the message says, and repeat the command."},
 	ReasonSourceUnavailable:    {codes.FailedPrecondition, RetryNever, "The mirror's source cannot be reached, or has refused a request.", "Check the source's address, TLS settings, credentials and ACLs: geminga mirror check."},
 	ReasonSubjectNotFound:      {codes.NotFound, RetryNever, "The subject has no versions in the namespace's schema registry.", "List the subjects, or register a schema: geminga schema ls, geminga schema add."},
 	ReasonSchemaNotFound:       {codes.NotFound, RetryNever, "The namespace's registry has no such schema, or the subject has no such version.", "Check the namespace, since each has its own ids, and list the versions: geminga schema ls."},

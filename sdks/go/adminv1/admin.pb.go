@@ -797,8 +797,10 @@ type Topic struct {
 	ScheduledMessages *uint64 `protobuf:"varint,20,opt,name=scheduled_messages,json=scheduledMessages,proto3,oneof" json:"scheduled_messages,omitempty"`
 	// The mirror that writes the topic, while it is on standby. Since feature level 17.
 	StandbyMirror string `protobuf:"bytes,21,opt,name=standby_mirror,json=standbyMirror,proto3" json:"standby_mirror,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Only from DescribeTopic: its whole namespace is the standby of another cluster. Since feature level 17.
+	StandbyNamespace bool `protobuf:"varint,22,opt,name=standby_namespace,json=standbyNamespace,proto3" json:"standby_namespace,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Topic) Reset() {
@@ -887,6 +889,13 @@ func (x *Topic) GetStandbyMirror() string {
 	return ""
 }
 
+func (x *Topic) GetStandbyNamespace() bool {
+	if x != nil {
+		return x.StandbyNamespace
+	}
+	return false
+}
+
 type SegmentState struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Segment uint32                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
@@ -904,9 +913,12 @@ type SegmentState struct {
 	// The first offset of the oldest open transaction, else `next_offset`. Since feature level 12.
 	StableOffset *uint64 `protobuf:"varint,11,opt,name=stable_offset,json=stableOffset,proto3,oneof" json:"stable_offset,omitempty"`
 	// The segment is not loaded, and the other fields are from its stored summary. With neither, they are unknown.
-	Summarized    bool `protobuf:"varint,12,opt,name=summarized,proto3" json:"summarized,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Summarized bool `protobuf:"varint,12,opt,name=summarized,proto3" json:"summarized,omitempty"`
+	// The offsets that forced promotions have skipped: all, and those from `first_offset` on.
+	SkippedOffsets         uint64 `protobuf:"varint,13,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
+	RetainedSkippedOffsets uint64 `protobuf:"varint,14,opt,name=retained_skipped_offsets,json=retainedSkippedOffsets,proto3" json:"retained_skipped_offsets,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *SegmentState) Reset() {
@@ -1021,6 +1033,20 @@ func (x *SegmentState) GetSummarized() bool {
 		return x.Summarized
 	}
 	return false
+}
+
+func (x *SegmentState) GetSkippedOffsets() uint64 {
+	if x != nil {
+		return x.SkippedOffsets
+	}
+	return 0
+}
+
+func (x *SegmentState) GetRetainedSkippedOffsets() uint64 {
+	if x != nil {
+		return x.RetainedSkippedOffsets
+	}
+	return 0
 }
 
 type CreateTopicRequest struct {
@@ -5843,7 +5869,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\",\n" +
 	"\x16DeleteNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17DeleteNamespaceResponse\"\xd0\x02\n" +
+	"\x17DeleteNamespaceResponse\"\xfd\x02\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12*\n" +
@@ -5852,8 +5878,9 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\bsegments\x18\x05 \x03(\v2\x1e.geminga.admin.v1.SegmentStateR\bsegments\x12%\n" +
 	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\x122\n" +
 	"\x12scheduled_messages\x18\x14 \x01(\x04H\x00R\x11scheduledMessages\x88\x01\x01\x12%\n" +
-	"\x0estandby_mirror\x18\x15 \x01(\tR\rstandbyMirrorB\x15\n" +
-	"\x13_scheduled_messages\"\xae\x03\n" +
+	"\x0estandby_mirror\x18\x15 \x01(\tR\rstandbyMirror\x12+\n" +
+	"\x11standby_namespace\x18\x16 \x01(\bR\x10standbyNamespaceB\x15\n" +
+	"\x13_scheduled_messages\"\x91\x04\n" +
 	"\fSegmentState\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06loaded\x18\x02 \x01(\bR\x06loaded\x12\x14\n" +
@@ -5870,7 +5897,9 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\rstable_offset\x18\v \x01(\x04H\x00R\fstableOffset\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"summarized\x18\f \x01(\bR\n" +
-	"summarizedB\x10\n" +
+	"summarized\x12'\n" +
+	"\x0fskipped_offsets\x18\r \x01(\x04R\x0eskippedOffsets\x128\n" +
+	"\x18retained_skipped_offsets\x18\x0e \x01(\x04R\x16retainedSkippedOffsetsB\x10\n" +
 	"\x0e_stable_offset\"\x7f\n" +
 	"\x12CreateTopicRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +

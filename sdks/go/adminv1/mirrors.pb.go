@@ -33,6 +33,14 @@ const (
 	// The source was replaced or truncated, so copying has stopped. Delete the topic here to copy it anew, or promote it by force.
 	MirrorState_MIRROR_STATE_DIVERGED MirrorState = 3
 	MirrorState_MIRROR_STATE_PROMOTED MirrorState = 4
+	// The next ones are for a Geminga source. This cluster is the writable one.
+	MirrorState_MIRROR_STATE_WRITABLE  MirrorState = 5
+	MirrorState_MIRROR_STATE_SWITCHING MirrorState = 6
+	// This cluster was promoted by force, and the other one may still be writable.
+	MirrorState_MIRROR_STATE_FORCED MirrorState = 7
+	// The other cluster was promoted by force. Nothing is copied until a fail-back.
+	MirrorState_MIRROR_STATE_NEEDS_FAIL_BACK MirrorState = 8
+	MirrorState_MIRROR_STATE_FAILING_BACK    MirrorState = 9
 )
 
 // Enum value maps for MirrorState.
@@ -43,13 +51,23 @@ var (
 		2: "MIRROR_STATE_FAILING",
 		3: "MIRROR_STATE_DIVERGED",
 		4: "MIRROR_STATE_PROMOTED",
+		5: "MIRROR_STATE_WRITABLE",
+		6: "MIRROR_STATE_SWITCHING",
+		7: "MIRROR_STATE_FORCED",
+		8: "MIRROR_STATE_NEEDS_FAIL_BACK",
+		9: "MIRROR_STATE_FAILING_BACK",
 	}
 	MirrorState_value = map[string]int32{
-		"MIRROR_STATE_UNSPECIFIED": 0,
-		"MIRROR_STATE_COPYING":     1,
-		"MIRROR_STATE_FAILING":     2,
-		"MIRROR_STATE_DIVERGED":    3,
-		"MIRROR_STATE_PROMOTED":    4,
+		"MIRROR_STATE_UNSPECIFIED":     0,
+		"MIRROR_STATE_COPYING":         1,
+		"MIRROR_STATE_FAILING":         2,
+		"MIRROR_STATE_DIVERGED":        3,
+		"MIRROR_STATE_PROMOTED":        4,
+		"MIRROR_STATE_WRITABLE":        5,
+		"MIRROR_STATE_SWITCHING":       6,
+		"MIRROR_STATE_FORCED":          7,
+		"MIRROR_STATE_NEEDS_FAIL_BACK": 8,
+		"MIRROR_STATE_FAILING_BACK":    9,
 	}
 )
 
@@ -85,6 +103,7 @@ type MirrorSpec struct {
 	// Types that are valid to be assigned to Source:
 	//
 	//	*MirrorSpec_Kafka
+	//	*MirrorSpec_Geminga
 	Source isMirrorSpec_Source `protobuf_oneof:"source"`
 	// The limit for all brokers together. 0: none.
 	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
@@ -138,6 +157,15 @@ func (x *MirrorSpec) GetKafka() *KafkaSource {
 	return nil
 }
 
+func (x *MirrorSpec) GetGeminga() *GemingaSource {
+	if x != nil {
+		if x, ok := x.Source.(*MirrorSpec_Geminga); ok {
+			return x.Geminga
+		}
+	}
+	return nil
+}
+
 func (x *MirrorSpec) GetBytesPerSecond() uint64 {
 	if x != nil {
 		return x.BytesPerSecond
@@ -153,7 +181,95 @@ type MirrorSpec_Kafka struct {
 	Kafka *KafkaSource `protobuf:"bytes,1,opt,name=kafka,proto3,oneof"`
 }
 
+type MirrorSpec_Geminga struct {
+	Geminga *GemingaSource `protobuf:"bytes,2,opt,name=geminga,proto3,oneof"`
+}
+
 func (*MirrorSpec_Kafka) isMirrorSpec_Source() {}
+
+func (*MirrorSpec_Geminga) isMirrorSpec_Source() {}
+
+// Each of the two clusters has a mirror that names the other. It copies while its own cluster is the standby.
+type GemingaSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The other cluster's own address, as http://host:port or https://host:port. Several are tried in turn.
+	Urls []string `protobuf:"bytes,1,rep,name=urls,proto3" json:"urls,omitempty"`
+	// At most 16, each as tenant/namespace. They switch together.
+	Namespaces []string `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// As PEM. Empty: the system's.
+	CaPem string `protobuf:"bytes,3,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"`
+	// The source keeps uncopied messages until they are so old, whatever its retention. The default is a day.
+	HoldMs *uint64 `protobuf:"varint,4,opt,name=hold_ms,json=holdMs,proto3,oneof" json:"hold_ms,omitempty"`
+	// The pause between two copies of the cursors and the catalog. 0: 5,000.
+	RoundMs       uint32 `protobuf:"varint,5,opt,name=round_ms,json=roundMs,proto3" json:"round_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GemingaSource) Reset() {
+	*x = GemingaSource{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GemingaSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GemingaSource) ProtoMessage() {}
+
+func (x *GemingaSource) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GemingaSource.ProtoReflect.Descriptor instead.
+func (*GemingaSource) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *GemingaSource) GetUrls() []string {
+	if x != nil {
+		return x.Urls
+	}
+	return nil
+}
+
+func (x *GemingaSource) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+func (x *GemingaSource) GetCaPem() string {
+	if x != nil {
+		return x.CaPem
+	}
+	return ""
+}
+
+func (x *GemingaSource) GetHoldMs() uint64 {
+	if x != nil && x.HoldMs != nil {
+		return *x.HoldMs
+	}
+	return 0
+}
+
+func (x *GemingaSource) GetRoundMs() uint32 {
+	if x != nil {
+		return x.RoundMs
+	}
+	return 0
+}
 
 type KafkaSource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -178,7 +294,7 @@ type KafkaSource struct {
 
 func (x *KafkaSource) Reset() {
 	*x = KafkaSource{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[1]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -190,7 +306,7 @@ func (x *KafkaSource) String() string {
 func (*KafkaSource) ProtoMessage() {}
 
 func (x *KafkaSource) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[1]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -203,7 +319,7 @@ func (x *KafkaSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KafkaSource.ProtoReflect.Descriptor instead.
 func (*KafkaSource) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{1}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *KafkaSource) GetBootstrapServers() []string {
@@ -279,13 +395,15 @@ type MirrorCredentials struct {
 	KeyPem                 string `protobuf:"bytes,4,opt,name=key_pem,json=keyPem,proto3" json:"key_pem,omitempty"`
 	SchemaRegistryUsername string `protobuf:"bytes,5,opt,name=schema_registry_username,json=schemaRegistryUsername,proto3" json:"schema_registry_username,omitempty"`
 	SchemaRegistryPassword string `protobuf:"bytes,6,opt,name=schema_registry_password,json=schemaRegistryPassword,proto3" json:"schema_registry_password,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// For a Geminga source: of a principal with the role `mirror`.
+	Token         string `protobuf:"bytes,7,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorCredentials) Reset() {
 	*x = MirrorCredentials{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[2]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +415,7 @@ func (x *MirrorCredentials) String() string {
 func (*MirrorCredentials) ProtoMessage() {}
 
 func (x *MirrorCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[2]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +428,7 @@ func (x *MirrorCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorCredentials.ProtoReflect.Descriptor instead.
 func (*MirrorCredentials) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{2}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *MirrorCredentials) GetUsername() string {
@@ -355,6 +473,13 @@ func (x *MirrorCredentials) GetSchemaRegistryPassword() string {
 	return ""
 }
 
+func (x *MirrorCredentials) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
 type Mirror struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -371,16 +496,18 @@ type Mirror struct {
 	StandbyTopics  uint32 `protobuf:"varint,9,opt,name=standby_topics,json=standbyTopics,proto3" json:"standby_topics,omitempty"`
 	PromotedTopics uint32 `protobuf:"varint,10,opt,name=promoted_topics,json=promotedTopics,proto3" json:"promoted_topics,omitempty"`
 	// The first 50 of the last round.
-	Problems      []*MirrorProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
-	Topics        []*MirrorTopic   `protobuf:"bytes,12,rep,name=topics,proto3" json:"topics,omitempty"`
-	Groups        []*MirrorGroup   `protobuf:"bytes,13,rep,name=groups,proto3" json:"groups,omitempty"`
+	Problems []*MirrorProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
+	Topics   []*MirrorTopic   `protobuf:"bytes,12,rep,name=topics,proto3" json:"topics,omitempty"`
+	Groups   []*MirrorGroup   `protobuf:"bytes,13,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The step of a switch or a fail-back that is under way.
+	WaitingFor    string `protobuf:"bytes,14,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[3]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +519,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[3]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +532,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{3}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Mirror) GetName() string {
@@ -499,6 +626,13 @@ func (x *Mirror) GetGroups() []*MirrorGroup {
 	return nil
 }
 
+func (x *Mirror) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
 type MirrorTopic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name at the source.
@@ -515,7 +649,7 @@ type MirrorTopic struct {
 
 func (x *MirrorTopic) Reset() {
 	*x = MirrorTopic{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[4]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +661,7 @@ func (x *MirrorTopic) String() string {
 func (*MirrorTopic) ProtoMessage() {}
 
 func (x *MirrorTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[4]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +674,7 @@ func (x *MirrorTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorTopic.ProtoReflect.Descriptor instead.
 func (*MirrorTopic) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{4}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MirrorTopic) GetName() string {
@@ -597,7 +731,7 @@ type MirrorPartition struct {
 
 func (x *MirrorPartition) Reset() {
 	*x = MirrorPartition{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[5]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +743,7 @@ func (x *MirrorPartition) String() string {
 func (*MirrorPartition) ProtoMessage() {}
 
 func (x *MirrorPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[5]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +756,7 @@ func (x *MirrorPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorPartition.ProtoReflect.Descriptor instead.
 func (*MirrorPartition) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{5}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MirrorPartition) GetPartition() uint32 {
@@ -660,7 +794,7 @@ type MirrorGroup struct {
 
 func (x *MirrorGroup) Reset() {
 	*x = MirrorGroup{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +806,7 @@ func (x *MirrorGroup) String() string {
 func (*MirrorGroup) ProtoMessage() {}
 
 func (x *MirrorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[6]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +819,7 @@ func (x *MirrorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorGroup.ProtoReflect.Descriptor instead.
 func (*MirrorGroup) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{6}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MirrorGroup) GetName() string {
@@ -724,7 +858,7 @@ type MirrorProblem struct {
 
 func (x *MirrorProblem) Reset() {
 	*x = MirrorProblem{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +870,7 @@ func (x *MirrorProblem) String() string {
 func (*MirrorProblem) ProtoMessage() {}
 
 func (x *MirrorProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[7]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +883,7 @@ func (x *MirrorProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorProblem.ProtoReflect.Descriptor instead.
 func (*MirrorProblem) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{7}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MirrorProblem) GetKind() string {
@@ -791,7 +925,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +937,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[8]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +950,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{8}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -852,7 +986,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +998,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[9]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +1011,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{9}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -913,7 +1047,7 @@ type CheckMirrorRequest struct {
 
 func (x *CheckMirrorRequest) Reset() {
 	*x = CheckMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -925,7 +1059,7 @@ func (x *CheckMirrorRequest) String() string {
 func (*CheckMirrorRequest) ProtoMessage() {}
 
 func (x *CheckMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[10]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -938,7 +1072,7 @@ func (x *CheckMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CheckMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{10}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckMirrorRequest) GetName() string {
@@ -978,7 +1112,7 @@ type CheckMirrorResponse struct {
 
 func (x *CheckMirrorResponse) Reset() {
 	*x = CheckMirrorResponse{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1124,7 @@ func (x *CheckMirrorResponse) String() string {
 func (*CheckMirrorResponse) ProtoMessage() {}
 
 func (x *CheckMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[11]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1137,7 @@ func (x *CheckMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckMirrorResponse.ProtoReflect.Descriptor instead.
 func (*CheckMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{11}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CheckMirrorResponse) GetProblems() []*MirrorProblem {
@@ -1064,7 +1198,7 @@ type DescribeMirrorRequest struct {
 
 func (x *DescribeMirrorRequest) Reset() {
 	*x = DescribeMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1210,7 @@ func (x *DescribeMirrorRequest) String() string {
 func (*DescribeMirrorRequest) ProtoMessage() {}
 
 func (x *DescribeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[12]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1223,7 @@ func (x *DescribeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DescribeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{12}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DescribeMirrorRequest) GetName() string {
@@ -1107,7 +1241,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1253,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[13]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1266,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{13}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{14}
 }
 
 type ListMirrorsResponse struct {
@@ -1144,7 +1278,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1290,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[14]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1303,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{14}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -1189,7 +1323,7 @@ type ReleaseGroupRequest struct {
 
 func (x *ReleaseGroupRequest) Reset() {
 	*x = ReleaseGroupRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1335,7 @@ func (x *ReleaseGroupRequest) String() string {
 func (*ReleaseGroupRequest) ProtoMessage() {}
 
 func (x *ReleaseGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[15]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1348,7 @@ func (x *ReleaseGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGroupRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGroupRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{15}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReleaseGroupRequest) GetName() string {
@@ -1242,7 +1376,7 @@ type ReleaseGroupResponse struct {
 
 func (x *ReleaseGroupResponse) Reset() {
 	*x = ReleaseGroupResponse{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1388,7 @@ func (x *ReleaseGroupResponse) String() string {
 func (*ReleaseGroupResponse) ProtoMessage() {}
 
 func (x *ReleaseGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[16]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1401,7 @@ func (x *ReleaseGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGroupResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseGroupResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{16}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReleaseGroupResponse) GetOffsets() []*ReleasedOffset {
@@ -1295,7 +1429,7 @@ type ReleasedOffset struct {
 
 func (x *ReleasedOffset) Reset() {
 	*x = ReleasedOffset{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1441,7 @@ func (x *ReleasedOffset) String() string {
 func (*ReleasedOffset) ProtoMessage() {}
 
 func (x *ReleasedOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[17]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1454,7 @@ func (x *ReleasedOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasedOffset.ProtoReflect.Descriptor instead.
 func (*ReleasedOffset) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{17}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReleasedOffset) GetTopic() string {
@@ -1361,7 +1495,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1507,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[18]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1520,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{18}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -1428,14 +1562,17 @@ type PromoteMirrorResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Topics []*PromotedTopic       `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
 	// With `force` or `validate_only`: the reasons to refuse.
-	Obstacles     []string `protobuf:"bytes,2,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	Obstacles []string `protobuf:"bytes,2,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	// For a Geminga source, which needs `force`: messages and acks since this long before the promotion may be lost.
+	LagMs         uint64   `protobuf:"varint,3,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
+	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PromoteMirrorResponse) Reset() {
 	*x = PromoteMirrorResponse{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1584,7 @@ func (x *PromoteMirrorResponse) String() string {
 func (*PromoteMirrorResponse) ProtoMessage() {}
 
 func (x *PromoteMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[19]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1597,7 @@ func (x *PromoteMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{19}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PromoteMirrorResponse) GetTopics() []*PromotedTopic {
@@ -1477,12 +1614,26 @@ func (x *PromoteMirrorResponse) GetObstacles() []string {
 	return nil
 }
 
+func (x *PromoteMirrorResponse) GetLagMs() uint64 {
+	if x != nil {
+		return x.LagMs
+	}
+	return 0
+}
+
+func (x *PromoteMirrorResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type PromotedTopic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Offsets from `end` to `source_end` stay only at the source.
 	Partitions []*MirrorPartition `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	// Retention begins with the promotion. So many offsets are older than retention.ms.
+	// Retention begins with the promotion. So many offsets are beyond retention.ms or retention.bytes.
 	ExpiringOffsets uint64 `protobuf:"varint,3,opt,name=expiring_offsets,json=expiringOffsets,proto3" json:"expiring_offsets,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1490,7 +1641,7 @@ type PromotedTopic struct {
 
 func (x *PromotedTopic) Reset() {
 	*x = PromotedTopic{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1653,7 @@ func (x *PromotedTopic) String() string {
 func (*PromotedTopic) ProtoMessage() {}
 
 func (x *PromotedTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[20]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +1666,7 @@ func (x *PromotedTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotedTopic.ProtoReflect.Descriptor instead.
 func (*PromotedTopic) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{20}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PromotedTopic) GetName() string {
@@ -1539,6 +1690,468 @@ func (x *PromotedTopic) GetExpiringOffsets() uint64 {
 	return 0
 }
 
+type SwitchMirrorRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Aborts the source's open transactions. Otherwise the switch waits for them.
+	AbortTransactions bool `protobuf:"varint,2,opt,name=abort_transactions,json=abortTransactions,proto3" json:"abort_transactions,omitempty"`
+	// Gives the switch up, unless it has committed. The source becomes writable again.
+	Cancel bool `protobuf:"varint,3,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	// Begins no switch. Set it after an answer without `done`, so that a cancel in between is not undone.
+	OnlyWait      bool `protobuf:"varint,4,opt,name=only_wait,json=onlyWait,proto3" json:"only_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwitchMirrorRequest) Reset() {
+	*x = SwitchMirrorRequest{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwitchMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwitchMirrorRequest) ProtoMessage() {}
+
+func (x *SwitchMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwitchMirrorRequest.ProtoReflect.Descriptor instead.
+func (*SwitchMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *SwitchMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SwitchMirrorRequest) GetAbortTransactions() bool {
+	if x != nil {
+		return x.AbortTransactions
+	}
+	return false
+}
+
+func (x *SwitchMirrorRequest) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+func (x *SwitchMirrorRequest) GetOnlyWait() bool {
+	if x != nil {
+		return x.OnlyWait
+	}
+	return false
+}
+
+type SwitchMirrorResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Done       bool                   `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	WaitingFor string                 `protobuf:"bytes,2,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	// The time in which neither cluster was writable.
+	PauseMs       uint64   `protobuf:"varint,3,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"`
+	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwitchMirrorResponse) Reset() {
+	*x = SwitchMirrorResponse{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwitchMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwitchMirrorResponse) ProtoMessage() {}
+
+func (x *SwitchMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwitchMirrorResponse.ProtoReflect.Descriptor instead.
+func (*SwitchMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SwitchMirrorResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *SwitchMirrorResponse) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+func (x *SwitchMirrorResponse) GetPauseMs() uint64 {
+	if x != nil {
+		return x.PauseMs
+	}
+	return 0
+}
+
+func (x *SwitchMirrorResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type FailBackMirrorRequest struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	ValidateOnly bool                   `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Begins no fail-back. Set it after an answer without `done`, so that a promotion in between is not undone.
+	OnlyWait      bool `protobuf:"varint,3,opt,name=only_wait,json=onlyWait,proto3" json:"only_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailBackMirrorRequest) Reset() {
+	*x = FailBackMirrorRequest{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailBackMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailBackMirrorRequest) ProtoMessage() {}
+
+func (x *FailBackMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailBackMirrorRequest.ProtoReflect.Descriptor instead.
+func (*FailBackMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *FailBackMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FailBackMirrorRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *FailBackMirrorRequest) GetOnlyWait() bool {
+	if x != nil {
+		return x.OnlyWait
+	}
+	return false
+}
+
+type FailBackMirrorResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Done       bool                   `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	WaitingFor string                 `protobuf:"bytes,2,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	Tails      []*TailTopic           `protobuf:"bytes,3,rep,name=tails,proto3" json:"tails,omitempty"`
+	// Topics that only this cluster has, and those that are copied anew. Their uncopied messages are saved first. At most 100 each.
+	DeletedTopics  []string `protobuf:"bytes,4,rep,name=deleted_topics,json=deletedTopics,proto3" json:"deleted_topics,omitempty"`
+	RecopiedTopics []string `protobuf:"bytes,5,rep,name=recopied_topics,json=recopiedTopics,proto3" json:"recopied_topics,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *FailBackMirrorResponse) Reset() {
+	*x = FailBackMirrorResponse{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailBackMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailBackMirrorResponse) ProtoMessage() {}
+
+func (x *FailBackMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailBackMirrorResponse.ProtoReflect.Descriptor instead.
+func (*FailBackMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *FailBackMirrorResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *FailBackMirrorResponse) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+func (x *FailBackMirrorResponse) GetTails() []*TailTopic {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
+func (x *FailBackMirrorResponse) GetDeletedTopics() []string {
+	if x != nil {
+		return x.DeletedTopics
+	}
+	return nil
+}
+
+func (x *FailBackMirrorResponse) GetRecopiedTopics() []string {
+	if x != nil {
+		return x.RecopiedTopics
+	}
+	return nil
+}
+
+type TailTopic struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	// An ordinary topic, which keeps the messages until it is deleted.
+	SavedIn string `protobuf:"bytes,2,opt,name=saved_in,json=savedIn,proto3" json:"saved_in,omitempty"`
+	// With `validate_only`, an upper bound. Otherwise it includes those of earlier fail-backs.
+	Messages      uint64 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
+	Republished   uint64 `protobuf:"varint,4,opt,name=republished,proto3" json:"republished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TailTopic) Reset() {
+	*x = TailTopic{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TailTopic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TailTopic) ProtoMessage() {}
+
+func (x *TailTopic) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TailTopic.ProtoReflect.Descriptor instead.
+func (*TailTopic) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *TailTopic) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *TailTopic) GetSavedIn() string {
+	if x != nil {
+		return x.SavedIn
+	}
+	return ""
+}
+
+func (x *TailTopic) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *TailTopic) GetRepublished() uint64 {
+	if x != nil {
+		return x.Republished
+	}
+	return 0
+}
+
+type MirrorTailRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Empty: all.
+	Topics []string `protobuf:"bytes,2,rep,name=topics,proto3" json:"topics,omitempty"`
+	// Each message is published once, however often this is repeated. Repeat it until `done`.
+	Republish     bool `protobuf:"varint,3,opt,name=republish,proto3" json:"republish,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorTailRequest) Reset() {
+	*x = MirrorTailRequest{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorTailRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorTailRequest) ProtoMessage() {}
+
+func (x *MirrorTailRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorTailRequest.ProtoReflect.Descriptor instead.
+func (*MirrorTailRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *MirrorTailRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MirrorTailRequest) GetTopics() []string {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *MirrorTailRequest) GetRepublish() bool {
+	if x != nil {
+		return x.Republish
+	}
+	return false
+}
+
+type MirrorTailResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tails         []*TailTopic           `protobuf:"bytes,1,rep,name=tails,proto3" json:"tails,omitempty"`
+	Done          bool                   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorTailResponse) Reset() {
+	*x = MirrorTailResponse{}
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorTailResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorTailResponse) ProtoMessage() {}
+
+func (x *MirrorTailResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorTailResponse.ProtoReflect.Descriptor instead.
+func (*MirrorTailResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *MirrorTailResponse) GetTails() []*TailTopic {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
+func (x *MirrorTailResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 type DeleteMirrorRequest struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	Name                string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1549,7 +2162,7 @@ type DeleteMirrorRequest struct {
 
 func (x *DeleteMirrorRequest) Reset() {
 	*x = DeleteMirrorRequest{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1561,7 +2174,7 @@ func (x *DeleteMirrorRequest) String() string {
 func (*DeleteMirrorRequest) ProtoMessage() {}
 
 func (x *DeleteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[21]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +2187,7 @@ func (x *DeleteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{21}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteMirrorRequest) GetName() string {
@@ -1599,7 +2212,7 @@ type DeleteMirrorResponse struct {
 
 func (x *DeleteMirrorResponse) Reset() {
 	*x = DeleteMirrorResponse{}
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +2224,7 @@ func (x *DeleteMirrorResponse) String() string {
 func (*DeleteMirrorResponse) ProtoMessage() {}
 
 func (x *DeleteMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[22]
+	mi := &file_geminga_admin_v1_mirrors_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,19 +2237,30 @@ func (x *DeleteMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMirrorResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{22}
+	return file_geminga_admin_v1_mirrors_proto_rawDescGZIP(), []int{30}
 }
 
 var File_geminga_admin_v1_mirrors_proto protoreflect.FileDescriptor
 
 const file_geminga_admin_v1_mirrors_proto_rawDesc = "" +
 	"\n" +
-	"\x1egeminga/admin/v1/mirrors.proto\x12\x10geminga.admin.v1\"w\n" +
+	"\x1egeminga/admin/v1/mirrors.proto\x12\x10geminga.admin.v1\"\xb4\x01\n" +
 	"\n" +
 	"MirrorSpec\x125\n" +
-	"\x05kafka\x18\x01 \x01(\v2\x1d.geminga.admin.v1.KafkaSourceH\x00R\x05kafka\x12(\n" +
+	"\x05kafka\x18\x01 \x01(\v2\x1d.geminga.admin.v1.KafkaSourceH\x00R\x05kafka\x12;\n" +
+	"\ageminga\x18\x02 \x01(\v2\x1f.geminga.admin.v1.GemingaSourceH\x00R\ageminga\x12(\n" +
 	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecondB\b\n" +
-	"\x06source\"\xb4\x02\n" +
+	"\x06source\"\x9f\x01\n" +
+	"\rGemingaSource\x12\x12\n" +
+	"\x04urls\x18\x01 \x03(\tR\x04urls\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x02 \x03(\tR\n" +
+	"namespaces\x12\x15\n" +
+	"\x06ca_pem\x18\x03 \x01(\tR\x05caPem\x12\x1c\n" +
+	"\ahold_ms\x18\x04 \x01(\x04H\x00R\x06holdMs\x88\x01\x01\x12\x19\n" +
+	"\bround_ms\x18\x05 \x01(\rR\aroundMsB\n" +
+	"\n" +
+	"\b_hold_ms\"\xb4\x02\n" +
 	"\vKafkaSource\x12+\n" +
 	"\x11bootstrap_servers\x18\x01 \x03(\tR\x10bootstrapServers\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
@@ -1646,14 +2270,15 @@ const file_geminga_admin_v1_mirrors_proto_rawDesc = "" +
 	"\x06ca_pem\x18\x06 \x01(\tR\x05caPem\x12%\n" +
 	"\x0esasl_mechanism\x18\a \x01(\tR\rsaslMechanism\x12.\n" +
 	"\x13schema_registry_url\x18\b \x01(\tR\x11schemaRegistryUrl\x12\x1b\n" +
-	"\tskip_acls\x18\t \x01(\bR\bskipAcls\"\x81\x02\n" +
+	"\tskip_acls\x18\t \x01(\bR\bskipAcls\"\x97\x02\n" +
 	"\x11MirrorCredentials\x12\x1a\n" +
 	"\busername\x18\x01 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12'\n" +
 	"\x0fcertificate_pem\x18\x03 \x01(\tR\x0ecertificatePem\x12\x17\n" +
 	"\akey_pem\x18\x04 \x01(\tR\x06keyPem\x128\n" +
 	"\x18schema_registry_username\x18\x05 \x01(\tR\x16schemaRegistryUsername\x128\n" +
-	"\x18schema_registry_password\x18\x06 \x01(\tR\x16schemaRegistryPassword\"\x9c\x04\n" +
+	"\x18schema_registry_password\x18\x06 \x01(\tR\x16schemaRegistryPassword\x12\x14\n" +
+	"\x05token\x18\a \x01(\tR\x05token\"\xbd\x04\n" +
 	"\x06Mirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.geminga.admin.v1.MirrorSpecR\x04spec\x123\n" +
@@ -1669,7 +2294,9 @@ const file_geminga_admin_v1_mirrors_proto_rawDesc = "" +
 	" \x01(\rR\x0epromotedTopics\x12;\n" +
 	"\bproblems\x18\v \x03(\v2\x1f.geminga.admin.v1.MirrorProblemR\bproblems\x125\n" +
 	"\x06topics\x18\f \x03(\v2\x1d.geminga.admin.v1.MirrorTopicR\x06topics\x125\n" +
-	"\x06groups\x18\r \x03(\v2\x1d.geminga.admin.v1.MirrorGroupR\x06groups\"\xf6\x01\n" +
+	"\x06groups\x18\r \x03(\v2\x1d.geminga.admin.v1.MirrorGroupR\x06groups\x12\x1f\n" +
+	"\vwaiting_for\x18\x0e \x01(\tR\n" +
+	"waitingFor\"\xf6\x01\n" +
 	"\vMirrorTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1d.geminga.admin.v1.MirrorStateR\x05state\x12\x14\n" +
@@ -1739,26 +2366,67 @@ const file_geminga_admin_v1_mirrors_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\x12#\n" +
 	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x12\x1e\n" +
 	"\bquiet_ms\x18\x05 \x01(\rH\x00R\aquietMs\x88\x01\x01B\v\n" +
-	"\t_quiet_ms\"n\n" +
+	"\t_quiet_ms\"\xa1\x01\n" +
 	"\x15PromoteMirrorResponse\x127\n" +
 	"\x06topics\x18\x01 \x03(\v2\x1f.geminga.admin.v1.PromotedTopicR\x06topics\x12\x1c\n" +
-	"\tobstacles\x18\x02 \x03(\tR\tobstacles\"\x91\x01\n" +
+	"\tobstacles\x18\x02 \x03(\tR\tobstacles\x12\x15\n" +
+	"\x06lag_ms\x18\x03 \x01(\x04R\x05lagMs\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"\x91\x01\n" +
 	"\rPromotedTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12A\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2!.geminga.admin.v1.MirrorPartitionR\n" +
 	"partitions\x12)\n" +
-	"\x10expiring_offsets\x18\x03 \x01(\x04R\x0fexpiringOffsets\"]\n" +
+	"\x10expiring_offsets\x18\x03 \x01(\x04R\x0fexpiringOffsets\"\x8d\x01\n" +
+	"\x13SwitchMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
+	"\x12abort_transactions\x18\x02 \x01(\bR\x11abortTransactions\x12\x16\n" +
+	"\x06cancel\x18\x03 \x01(\bR\x06cancel\x12\x1b\n" +
+	"\tonly_wait\x18\x04 \x01(\bR\bonlyWait\"\x82\x01\n" +
+	"\x14SwitchMirrorResponse\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\x12\x1f\n" +
+	"\vwaiting_for\x18\x02 \x01(\tR\n" +
+	"waitingFor\x12\x19\n" +
+	"\bpause_ms\x18\x03 \x01(\x04R\apauseMs\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"m\n" +
+	"\x15FailBackMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12\x1b\n" +
+	"\tonly_wait\x18\x03 \x01(\bR\bonlyWait\"\xd0\x01\n" +
+	"\x16FailBackMirrorResponse\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\x12\x1f\n" +
+	"\vwaiting_for\x18\x02 \x01(\tR\n" +
+	"waitingFor\x121\n" +
+	"\x05tails\x18\x03 \x03(\v2\x1b.geminga.admin.v1.TailTopicR\x05tails\x12%\n" +
+	"\x0edeleted_topics\x18\x04 \x03(\tR\rdeletedTopics\x12'\n" +
+	"\x0frecopied_topics\x18\x05 \x03(\tR\x0erecopiedTopics\"z\n" +
+	"\tTailTopic\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
+	"\bsaved_in\x18\x02 \x01(\tR\asavedIn\x12\x1a\n" +
+	"\bmessages\x18\x03 \x01(\x04R\bmessages\x12 \n" +
+	"\vrepublished\x18\x04 \x01(\x04R\vrepublished\"]\n" +
+	"\x11MirrorTailRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x1c\n" +
+	"\trepublish\x18\x03 \x01(\bR\trepublish\"[\n" +
+	"\x12MirrorTailResponse\x121\n" +
+	"\x05tails\x18\x01 \x03(\v2\x1b.geminga.admin.v1.TailTopicR\x05tails\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\"]\n" +
 	"\x13DeleteMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x122\n" +
 	"\x15delete_standby_topics\x18\x02 \x01(\bR\x13deleteStandbyTopics\"\x16\n" +
-	"\x14DeleteMirrorResponse*\x95\x01\n" +
+	"\x14DeleteMirrorResponse*\xa6\x02\n" +
 	"\vMirrorState\x12\x1c\n" +
 	"\x18MIRROR_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14MIRROR_STATE_COPYING\x10\x01\x12\x18\n" +
 	"\x14MIRROR_STATE_FAILING\x10\x02\x12\x19\n" +
 	"\x15MIRROR_STATE_DIVERGED\x10\x03\x12\x19\n" +
-	"\x15MIRROR_STATE_PROMOTED\x10\x042\xd8\x05\n" +
+	"\x15MIRROR_STATE_PROMOTED\x10\x04\x12\x19\n" +
+	"\x15MIRROR_STATE_WRITABLE\x10\x05\x12\x1a\n" +
+	"\x16MIRROR_STATE_SWITCHING\x10\x06\x12\x17\n" +
+	"\x13MIRROR_STATE_FORCED\x10\a\x12 \n" +
+	"\x1cMIRROR_STATE_NEEDS_FAIL_BACK\x10\b\x12\x1d\n" +
+	"\x19MIRROR_STATE_FAILING_BACK\x10\t2\xf5\a\n" +
 	"\aMirrors\x12O\n" +
 	"\fCreateMirror\x12%.geminga.admin.v1.CreateMirrorRequest\x1a\x18.geminga.admin.v1.Mirror\x12O\n" +
 	"\fUpdateMirror\x12%.geminga.admin.v1.UpdateMirrorRequest\x1a\x18.geminga.admin.v1.Mirror\x12Z\n" +
@@ -1767,6 +2435,10 @@ const file_geminga_admin_v1_mirrors_proto_rawDesc = "" +
 	"\vListMirrors\x12$.geminga.admin.v1.ListMirrorsRequest\x1a%.geminga.admin.v1.ListMirrorsResponse\x12]\n" +
 	"\fReleaseGroup\x12%.geminga.admin.v1.ReleaseGroupRequest\x1a&.geminga.admin.v1.ReleaseGroupResponse\x12`\n" +
 	"\rPromoteMirror\x12&.geminga.admin.v1.PromoteMirrorRequest\x1a'.geminga.admin.v1.PromoteMirrorResponse\x12]\n" +
+	"\fSwitchMirror\x12%.geminga.admin.v1.SwitchMirrorRequest\x1a&.geminga.admin.v1.SwitchMirrorResponse\x12c\n" +
+	"\x0eFailBackMirror\x12'.geminga.admin.v1.FailBackMirrorRequest\x1a(.geminga.admin.v1.FailBackMirrorResponse\x12W\n" +
+	"\n" +
+	"MirrorTail\x12#.geminga.admin.v1.MirrorTailRequest\x1a$.geminga.admin.v1.MirrorTailResponse\x12]\n" +
 	"\fDeleteMirror\x12%.geminga.admin.v1.DeleteMirrorRequest\x1a&.geminga.admin.v1.DeleteMirrorResponseb\x06proto3"
 
 var (
@@ -1782,74 +2454,91 @@ func file_geminga_admin_v1_mirrors_proto_rawDescGZIP() []byte {
 }
 
 var file_geminga_admin_v1_mirrors_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_geminga_admin_v1_mirrors_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_geminga_admin_v1_mirrors_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_geminga_admin_v1_mirrors_proto_goTypes = []any{
-	(MirrorState)(0),              // 0: geminga.admin.v1.MirrorState
-	(*MirrorSpec)(nil),            // 1: geminga.admin.v1.MirrorSpec
-	(*KafkaSource)(nil),           // 2: geminga.admin.v1.KafkaSource
-	(*MirrorCredentials)(nil),     // 3: geminga.admin.v1.MirrorCredentials
-	(*Mirror)(nil),                // 4: geminga.admin.v1.Mirror
-	(*MirrorTopic)(nil),           // 5: geminga.admin.v1.MirrorTopic
-	(*MirrorPartition)(nil),       // 6: geminga.admin.v1.MirrorPartition
-	(*MirrorGroup)(nil),           // 7: geminga.admin.v1.MirrorGroup
-	(*MirrorProblem)(nil),         // 8: geminga.admin.v1.MirrorProblem
-	(*CreateMirrorRequest)(nil),   // 9: geminga.admin.v1.CreateMirrorRequest
-	(*UpdateMirrorRequest)(nil),   // 10: geminga.admin.v1.UpdateMirrorRequest
-	(*CheckMirrorRequest)(nil),    // 11: geminga.admin.v1.CheckMirrorRequest
-	(*CheckMirrorResponse)(nil),   // 12: geminga.admin.v1.CheckMirrorResponse
-	(*DescribeMirrorRequest)(nil), // 13: geminga.admin.v1.DescribeMirrorRequest
-	(*ListMirrorsRequest)(nil),    // 14: geminga.admin.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),   // 15: geminga.admin.v1.ListMirrorsResponse
-	(*ReleaseGroupRequest)(nil),   // 16: geminga.admin.v1.ReleaseGroupRequest
-	(*ReleaseGroupResponse)(nil),  // 17: geminga.admin.v1.ReleaseGroupResponse
-	(*ReleasedOffset)(nil),        // 18: geminga.admin.v1.ReleasedOffset
-	(*PromoteMirrorRequest)(nil),  // 19: geminga.admin.v1.PromoteMirrorRequest
-	(*PromoteMirrorResponse)(nil), // 20: geminga.admin.v1.PromoteMirrorResponse
-	(*PromotedTopic)(nil),         // 21: geminga.admin.v1.PromotedTopic
-	(*DeleteMirrorRequest)(nil),   // 22: geminga.admin.v1.DeleteMirrorRequest
-	(*DeleteMirrorResponse)(nil),  // 23: geminga.admin.v1.DeleteMirrorResponse
+	(MirrorState)(0),               // 0: geminga.admin.v1.MirrorState
+	(*MirrorSpec)(nil),             // 1: geminga.admin.v1.MirrorSpec
+	(*GemingaSource)(nil),          // 2: geminga.admin.v1.GemingaSource
+	(*KafkaSource)(nil),            // 3: geminga.admin.v1.KafkaSource
+	(*MirrorCredentials)(nil),      // 4: geminga.admin.v1.MirrorCredentials
+	(*Mirror)(nil),                 // 5: geminga.admin.v1.Mirror
+	(*MirrorTopic)(nil),            // 6: geminga.admin.v1.MirrorTopic
+	(*MirrorPartition)(nil),        // 7: geminga.admin.v1.MirrorPartition
+	(*MirrorGroup)(nil),            // 8: geminga.admin.v1.MirrorGroup
+	(*MirrorProblem)(nil),          // 9: geminga.admin.v1.MirrorProblem
+	(*CreateMirrorRequest)(nil),    // 10: geminga.admin.v1.CreateMirrorRequest
+	(*UpdateMirrorRequest)(nil),    // 11: geminga.admin.v1.UpdateMirrorRequest
+	(*CheckMirrorRequest)(nil),     // 12: geminga.admin.v1.CheckMirrorRequest
+	(*CheckMirrorResponse)(nil),    // 13: geminga.admin.v1.CheckMirrorResponse
+	(*DescribeMirrorRequest)(nil),  // 14: geminga.admin.v1.DescribeMirrorRequest
+	(*ListMirrorsRequest)(nil),     // 15: geminga.admin.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),    // 16: geminga.admin.v1.ListMirrorsResponse
+	(*ReleaseGroupRequest)(nil),    // 17: geminga.admin.v1.ReleaseGroupRequest
+	(*ReleaseGroupResponse)(nil),   // 18: geminga.admin.v1.ReleaseGroupResponse
+	(*ReleasedOffset)(nil),         // 19: geminga.admin.v1.ReleasedOffset
+	(*PromoteMirrorRequest)(nil),   // 20: geminga.admin.v1.PromoteMirrorRequest
+	(*PromoteMirrorResponse)(nil),  // 21: geminga.admin.v1.PromoteMirrorResponse
+	(*PromotedTopic)(nil),          // 22: geminga.admin.v1.PromotedTopic
+	(*SwitchMirrorRequest)(nil),    // 23: geminga.admin.v1.SwitchMirrorRequest
+	(*SwitchMirrorResponse)(nil),   // 24: geminga.admin.v1.SwitchMirrorResponse
+	(*FailBackMirrorRequest)(nil),  // 25: geminga.admin.v1.FailBackMirrorRequest
+	(*FailBackMirrorResponse)(nil), // 26: geminga.admin.v1.FailBackMirrorResponse
+	(*TailTopic)(nil),              // 27: geminga.admin.v1.TailTopic
+	(*MirrorTailRequest)(nil),      // 28: geminga.admin.v1.MirrorTailRequest
+	(*MirrorTailResponse)(nil),     // 29: geminga.admin.v1.MirrorTailResponse
+	(*DeleteMirrorRequest)(nil),    // 30: geminga.admin.v1.DeleteMirrorRequest
+	(*DeleteMirrorResponse)(nil),   // 31: geminga.admin.v1.DeleteMirrorResponse
 }
 var file_geminga_admin_v1_mirrors_proto_depIdxs = []int32{
-	2,  // 0: geminga.admin.v1.MirrorSpec.kafka:type_name -> geminga.admin.v1.KafkaSource
-	1,  // 1: geminga.admin.v1.Mirror.spec:type_name -> geminga.admin.v1.MirrorSpec
-	0,  // 2: geminga.admin.v1.Mirror.state:type_name -> geminga.admin.v1.MirrorState
-	8,  // 3: geminga.admin.v1.Mirror.problems:type_name -> geminga.admin.v1.MirrorProblem
-	5,  // 4: geminga.admin.v1.Mirror.topics:type_name -> geminga.admin.v1.MirrorTopic
-	7,  // 5: geminga.admin.v1.Mirror.groups:type_name -> geminga.admin.v1.MirrorGroup
-	0,  // 6: geminga.admin.v1.MirrorTopic.state:type_name -> geminga.admin.v1.MirrorState
-	6,  // 7: geminga.admin.v1.MirrorTopic.partitions:type_name -> geminga.admin.v1.MirrorPartition
-	1,  // 8: geminga.admin.v1.CreateMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
-	3,  // 9: geminga.admin.v1.CreateMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
-	1,  // 10: geminga.admin.v1.UpdateMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
-	3,  // 11: geminga.admin.v1.UpdateMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
-	1,  // 12: geminga.admin.v1.CheckMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
-	3,  // 13: geminga.admin.v1.CheckMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
-	8,  // 14: geminga.admin.v1.CheckMirrorResponse.problems:type_name -> geminga.admin.v1.MirrorProblem
-	4,  // 15: geminga.admin.v1.ListMirrorsResponse.mirrors:type_name -> geminga.admin.v1.Mirror
-	18, // 16: geminga.admin.v1.ReleaseGroupResponse.offsets:type_name -> geminga.admin.v1.ReleasedOffset
-	21, // 17: geminga.admin.v1.PromoteMirrorResponse.topics:type_name -> geminga.admin.v1.PromotedTopic
-	6,  // 18: geminga.admin.v1.PromotedTopic.partitions:type_name -> geminga.admin.v1.MirrorPartition
-	9,  // 19: geminga.admin.v1.Mirrors.CreateMirror:input_type -> geminga.admin.v1.CreateMirrorRequest
-	10, // 20: geminga.admin.v1.Mirrors.UpdateMirror:input_type -> geminga.admin.v1.UpdateMirrorRequest
-	11, // 21: geminga.admin.v1.Mirrors.CheckMirror:input_type -> geminga.admin.v1.CheckMirrorRequest
-	13, // 22: geminga.admin.v1.Mirrors.DescribeMirror:input_type -> geminga.admin.v1.DescribeMirrorRequest
-	14, // 23: geminga.admin.v1.Mirrors.ListMirrors:input_type -> geminga.admin.v1.ListMirrorsRequest
-	16, // 24: geminga.admin.v1.Mirrors.ReleaseGroup:input_type -> geminga.admin.v1.ReleaseGroupRequest
-	19, // 25: geminga.admin.v1.Mirrors.PromoteMirror:input_type -> geminga.admin.v1.PromoteMirrorRequest
-	22, // 26: geminga.admin.v1.Mirrors.DeleteMirror:input_type -> geminga.admin.v1.DeleteMirrorRequest
-	4,  // 27: geminga.admin.v1.Mirrors.CreateMirror:output_type -> geminga.admin.v1.Mirror
-	4,  // 28: geminga.admin.v1.Mirrors.UpdateMirror:output_type -> geminga.admin.v1.Mirror
-	12, // 29: geminga.admin.v1.Mirrors.CheckMirror:output_type -> geminga.admin.v1.CheckMirrorResponse
-	4,  // 30: geminga.admin.v1.Mirrors.DescribeMirror:output_type -> geminga.admin.v1.Mirror
-	15, // 31: geminga.admin.v1.Mirrors.ListMirrors:output_type -> geminga.admin.v1.ListMirrorsResponse
-	17, // 32: geminga.admin.v1.Mirrors.ReleaseGroup:output_type -> geminga.admin.v1.ReleaseGroupResponse
-	20, // 33: geminga.admin.v1.Mirrors.PromoteMirror:output_type -> geminga.admin.v1.PromoteMirrorResponse
-	23, // 34: geminga.admin.v1.Mirrors.DeleteMirror:output_type -> geminga.admin.v1.DeleteMirrorResponse
-	27, // [27:35] is the sub-list for method output_type
-	19, // [19:27] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	3,  // 0: geminga.admin.v1.MirrorSpec.kafka:type_name -> geminga.admin.v1.KafkaSource
+	2,  // 1: geminga.admin.v1.MirrorSpec.geminga:type_name -> geminga.admin.v1.GemingaSource
+	1,  // 2: geminga.admin.v1.Mirror.spec:type_name -> geminga.admin.v1.MirrorSpec
+	0,  // 3: geminga.admin.v1.Mirror.state:type_name -> geminga.admin.v1.MirrorState
+	9,  // 4: geminga.admin.v1.Mirror.problems:type_name -> geminga.admin.v1.MirrorProblem
+	6,  // 5: geminga.admin.v1.Mirror.topics:type_name -> geminga.admin.v1.MirrorTopic
+	8,  // 6: geminga.admin.v1.Mirror.groups:type_name -> geminga.admin.v1.MirrorGroup
+	0,  // 7: geminga.admin.v1.MirrorTopic.state:type_name -> geminga.admin.v1.MirrorState
+	7,  // 8: geminga.admin.v1.MirrorTopic.partitions:type_name -> geminga.admin.v1.MirrorPartition
+	1,  // 9: geminga.admin.v1.CreateMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
+	4,  // 10: geminga.admin.v1.CreateMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
+	1,  // 11: geminga.admin.v1.UpdateMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
+	4,  // 12: geminga.admin.v1.UpdateMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
+	1,  // 13: geminga.admin.v1.CheckMirrorRequest.spec:type_name -> geminga.admin.v1.MirrorSpec
+	4,  // 14: geminga.admin.v1.CheckMirrorRequest.credentials:type_name -> geminga.admin.v1.MirrorCredentials
+	9,  // 15: geminga.admin.v1.CheckMirrorResponse.problems:type_name -> geminga.admin.v1.MirrorProblem
+	5,  // 16: geminga.admin.v1.ListMirrorsResponse.mirrors:type_name -> geminga.admin.v1.Mirror
+	19, // 17: geminga.admin.v1.ReleaseGroupResponse.offsets:type_name -> geminga.admin.v1.ReleasedOffset
+	22, // 18: geminga.admin.v1.PromoteMirrorResponse.topics:type_name -> geminga.admin.v1.PromotedTopic
+	7,  // 19: geminga.admin.v1.PromotedTopic.partitions:type_name -> geminga.admin.v1.MirrorPartition
+	27, // 20: geminga.admin.v1.FailBackMirrorResponse.tails:type_name -> geminga.admin.v1.TailTopic
+	27, // 21: geminga.admin.v1.MirrorTailResponse.tails:type_name -> geminga.admin.v1.TailTopic
+	10, // 22: geminga.admin.v1.Mirrors.CreateMirror:input_type -> geminga.admin.v1.CreateMirrorRequest
+	11, // 23: geminga.admin.v1.Mirrors.UpdateMirror:input_type -> geminga.admin.v1.UpdateMirrorRequest
+	12, // 24: geminga.admin.v1.Mirrors.CheckMirror:input_type -> geminga.admin.v1.CheckMirrorRequest
+	14, // 25: geminga.admin.v1.Mirrors.DescribeMirror:input_type -> geminga.admin.v1.DescribeMirrorRequest
+	15, // 26: geminga.admin.v1.Mirrors.ListMirrors:input_type -> geminga.admin.v1.ListMirrorsRequest
+	17, // 27: geminga.admin.v1.Mirrors.ReleaseGroup:input_type -> geminga.admin.v1.ReleaseGroupRequest
+	20, // 28: geminga.admin.v1.Mirrors.PromoteMirror:input_type -> geminga.admin.v1.PromoteMirrorRequest
+	23, // 29: geminga.admin.v1.Mirrors.SwitchMirror:input_type -> geminga.admin.v1.SwitchMirrorRequest
+	25, // 30: geminga.admin.v1.Mirrors.FailBackMirror:input_type -> geminga.admin.v1.FailBackMirrorRequest
+	28, // 31: geminga.admin.v1.Mirrors.MirrorTail:input_type -> geminga.admin.v1.MirrorTailRequest
+	30, // 32: geminga.admin.v1.Mirrors.DeleteMirror:input_type -> geminga.admin.v1.DeleteMirrorRequest
+	5,  // 33: geminga.admin.v1.Mirrors.CreateMirror:output_type -> geminga.admin.v1.Mirror
+	5,  // 34: geminga.admin.v1.Mirrors.UpdateMirror:output_type -> geminga.admin.v1.Mirror
+	13, // 35: geminga.admin.v1.Mirrors.CheckMirror:output_type -> geminga.admin.v1.CheckMirrorResponse
+	5,  // 36: geminga.admin.v1.Mirrors.DescribeMirror:output_type -> geminga.admin.v1.Mirror
+	16, // 37: geminga.admin.v1.Mirrors.ListMirrors:output_type -> geminga.admin.v1.ListMirrorsResponse
+	18, // 38: geminga.admin.v1.Mirrors.ReleaseGroup:output_type -> geminga.admin.v1.ReleaseGroupResponse
+	21, // 39: geminga.admin.v1.Mirrors.PromoteMirror:output_type -> geminga.admin.v1.PromoteMirrorResponse
+	24, // 40: geminga.admin.v1.Mirrors.SwitchMirror:output_type -> geminga.admin.v1.SwitchMirrorResponse
+	26, // 41: geminga.admin.v1.Mirrors.FailBackMirror:output_type -> geminga.admin.v1.FailBackMirrorResponse
+	29, // 42: geminga.admin.v1.Mirrors.MirrorTail:output_type -> geminga.admin.v1.MirrorTailResponse
+	31, // 43: geminga.admin.v1.Mirrors.DeleteMirror:output_type -> geminga.admin.v1.DeleteMirrorResponse
+	33, // [33:44] is the sub-list for method output_type
+	22, // [22:33] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_geminga_admin_v1_mirrors_proto_init() }
@@ -1859,16 +2548,18 @@ func file_geminga_admin_v1_mirrors_proto_init() {
 	}
 	file_geminga_admin_v1_mirrors_proto_msgTypes[0].OneofWrappers = []any{
 		(*MirrorSpec_Kafka)(nil),
+		(*MirrorSpec_Geminga)(nil),
 	}
-	file_geminga_admin_v1_mirrors_proto_msgTypes[5].OneofWrappers = []any{}
-	file_geminga_admin_v1_mirrors_proto_msgTypes[18].OneofWrappers = []any{}
+	file_geminga_admin_v1_mirrors_proto_msgTypes[1].OneofWrappers = []any{}
+	file_geminga_admin_v1_mirrors_proto_msgTypes[6].OneofWrappers = []any{}
+	file_geminga_admin_v1_mirrors_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_admin_v1_mirrors_proto_rawDesc), len(file_geminga_admin_v1_mirrors_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

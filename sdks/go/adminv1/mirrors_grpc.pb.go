@@ -28,6 +28,9 @@ const (
 	Mirrors_ListMirrors_FullMethodName    = "/geminga.admin.v1.Mirrors/ListMirrors"
 	Mirrors_ReleaseGroup_FullMethodName   = "/geminga.admin.v1.Mirrors/ReleaseGroup"
 	Mirrors_PromoteMirror_FullMethodName  = "/geminga.admin.v1.Mirrors/PromoteMirror"
+	Mirrors_SwitchMirror_FullMethodName   = "/geminga.admin.v1.Mirrors/SwitchMirror"
+	Mirrors_FailBackMirror_FullMethodName = "/geminga.admin.v1.Mirrors/FailBackMirror"
+	Mirrors_MirrorTail_FullMethodName     = "/geminga.admin.v1.Mirrors/MirrorTail"
 	Mirrors_DeleteMirror_FullMethodName   = "/geminga.admin.v1.Mirrors/DeleteMirror"
 )
 
@@ -51,6 +54,12 @@ type MirrorsClient interface {
 	ReleaseGroup(ctx context.Context, in *ReleaseGroupRequest, opts ...grpc.CallOption) (*ReleaseGroupResponse, error)
 	// Ends the copying of topics, and makes them writable. MIRROR_NOT_READY while there are obstacles.
 	PromoteMirror(ctx context.Context, in *PromoteMirrorRequest, opts ...grpc.CallOption) (*PromoteMirrorResponse, error)
+	// At the standby: makes it writable and its source a standby, without loss. The switch goes on after the call, which waits for up to 20 s.
+	SwitchMirror(ctx context.Context, in *SwitchMirrorRequest, opts ...grpc.CallOption) (*SwitchMirrorResponse, error)
+	// At the old source, after a forced promotion: saves the messages that only it has, and follows the other cluster. It waits like a switch.
+	FailBackMirror(ctx context.Context, in *FailBackMirrorRequest, opts ...grpc.CallOption) (*FailBackMirrorResponse, error)
+	// Lists the messages that a fail-back has saved, or publishes them again, which needs this cluster to be writable.
+	MirrorTail(ctx context.Context, in *MirrorTailRequest, opts ...grpc.CallOption) (*MirrorTailResponse, error)
 	// Promoted topics, grants and schemas stay. NOT_EMPTY while topics are on standby, unless they are to be deleted.
 	DeleteMirror(ctx context.Context, in *DeleteMirrorRequest, opts ...grpc.CallOption) (*DeleteMirrorResponse, error)
 }
@@ -133,6 +142,36 @@ func (c *mirrorsClient) PromoteMirror(ctx context.Context, in *PromoteMirrorRequ
 	return out, nil
 }
 
+func (c *mirrorsClient) SwitchMirror(ctx context.Context, in *SwitchMirrorRequest, opts ...grpc.CallOption) (*SwitchMirrorResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SwitchMirrorResponse)
+	err := c.cc.Invoke(ctx, Mirrors_SwitchMirror_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mirrorsClient) FailBackMirror(ctx context.Context, in *FailBackMirrorRequest, opts ...grpc.CallOption) (*FailBackMirrorResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FailBackMirrorResponse)
+	err := c.cc.Invoke(ctx, Mirrors_FailBackMirror_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mirrorsClient) MirrorTail(ctx context.Context, in *MirrorTailRequest, opts ...grpc.CallOption) (*MirrorTailResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MirrorTailResponse)
+	err := c.cc.Invoke(ctx, Mirrors_MirrorTail_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *mirrorsClient) DeleteMirror(ctx context.Context, in *DeleteMirrorRequest, opts ...grpc.CallOption) (*DeleteMirrorResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteMirrorResponse)
@@ -163,6 +202,12 @@ type MirrorsServer interface {
 	ReleaseGroup(context.Context, *ReleaseGroupRequest) (*ReleaseGroupResponse, error)
 	// Ends the copying of topics, and makes them writable. MIRROR_NOT_READY while there are obstacles.
 	PromoteMirror(context.Context, *PromoteMirrorRequest) (*PromoteMirrorResponse, error)
+	// At the standby: makes it writable and its source a standby, without loss. The switch goes on after the call, which waits for up to 20 s.
+	SwitchMirror(context.Context, *SwitchMirrorRequest) (*SwitchMirrorResponse, error)
+	// At the old source, after a forced promotion: saves the messages that only it has, and follows the other cluster. It waits like a switch.
+	FailBackMirror(context.Context, *FailBackMirrorRequest) (*FailBackMirrorResponse, error)
+	// Lists the messages that a fail-back has saved, or publishes them again, which needs this cluster to be writable.
+	MirrorTail(context.Context, *MirrorTailRequest) (*MirrorTailResponse, error)
 	// Promoted topics, grants and schemas stay. NOT_EMPTY while topics are on standby, unless they are to be deleted.
 	DeleteMirror(context.Context, *DeleteMirrorRequest) (*DeleteMirrorResponse, error)
 	mustEmbedUnimplementedMirrorsServer()
@@ -195,6 +240,15 @@ func (UnimplementedMirrorsServer) ReleaseGroup(context.Context, *ReleaseGroupReq
 }
 func (UnimplementedMirrorsServer) PromoteMirror(context.Context, *PromoteMirrorRequest) (*PromoteMirrorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PromoteMirror not implemented")
+}
+func (UnimplementedMirrorsServer) SwitchMirror(context.Context, *SwitchMirrorRequest) (*SwitchMirrorResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SwitchMirror not implemented")
+}
+func (UnimplementedMirrorsServer) FailBackMirror(context.Context, *FailBackMirrorRequest) (*FailBackMirrorResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FailBackMirror not implemented")
+}
+func (UnimplementedMirrorsServer) MirrorTail(context.Context, *MirrorTailRequest) (*MirrorTailResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MirrorTail not implemented")
 }
 func (UnimplementedMirrorsServer) DeleteMirror(context.Context, *DeleteMirrorRequest) (*DeleteMirrorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteMirror not implemented")
@@ -346,6 +400,60 @@ func _Mirrors_PromoteMirror_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Mirrors_SwitchMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SwitchMirrorRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MirrorsServer).SwitchMirror(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mirrors_SwitchMirror_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MirrorsServer).SwitchMirror(ctx, req.(*SwitchMirrorRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mirrors_FailBackMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FailBackMirrorRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MirrorsServer).FailBackMirror(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mirrors_FailBackMirror_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MirrorsServer).FailBackMirror(ctx, req.(*FailBackMirrorRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mirrors_MirrorTail_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MirrorTailRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MirrorsServer).MirrorTail(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mirrors_MirrorTail_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MirrorsServer).MirrorTail(ctx, req.(*MirrorTailRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Mirrors_DeleteMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DeleteMirrorRequest)
 	if err := dec(in); err != nil {
@@ -398,6 +506,18 @@ var Mirrors_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PromoteMirror",
 			Handler:    _Mirrors_PromoteMirror_Handler,
+		},
+		{
+			MethodName: "SwitchMirror",
+			Handler:    _Mirrors_SwitchMirror_Handler,
+		},
+		{
+			MethodName: "FailBackMirror",
+			Handler:    _Mirrors_FailBackMirror_Handler,
+		},
+		{
+			MethodName: "MirrorTail",
+			Handler:    _Mirrors_MirrorTail_Handler,
 		},
 		{
 			MethodName: "DeleteMirror",

@@ -256,12 +256,12 @@ class MetadataUnavailable(Refused):
 
 
 class Standby(Refused):
-    """A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them."""
+    """A mirror copies the namespace, the topic, the group's offsets or the schemas, so nobody else may change them."""
 
     reason = "STANDBY"
     retry = Retry.SAFE
-    meaning = "A mirror still copies the topic, the group's offsets or the schemas, so nobody else may change them."
-    advice = "Use the mirror's source, or finish the move: geminga mirror release, geminga mirror promote."
+    meaning = "A mirror copies the namespace, the topic, the group's offsets or the schemas, so nobody else may change them."
+    advice = "Use the mirror's source, or move over: geminga mirror switch, release or promote."
 
 
 class OutOfSequence(Refused):
@@ -697,12 +697,12 @@ class MirrorNotFound(Refused):
 
 
 class MirrorNotReady(Refused):
-    """The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind."""
+    """The mirror cannot take this step now: the source is still in use, the copy is behind, or another step is under way."""
 
     reason = "MIRROR_NOT_READY"
     retry = Retry.NEVER
-    meaning = "The group was not released, or the topics were not promoted: the source is still in use, or the copy is behind."
-    advice = "Stop the clients that the message names, wait for the copy, and repeat the command."
+    meaning = "The mirror cannot take this step now: the source is still in use, the copy is behind, or another step is under way."
+    advice = "Do what the message says, and repeat the command."
 
 
 class SourceUnavailable(Refused):

@@ -122,7 +122,7 @@ class DeleteNamespaceResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Topic(_message.Message):
-    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish", "scheduled_messages", "standby_mirror")
+    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish", "scheduled_messages", "standby_mirror", "standby_namespace")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_FIELD_NUMBER: _ClassVar[int]
@@ -131,6 +131,7 @@ class Topic(_message.Message):
     STRICT_PUBLISH_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     STANDBY_MIRROR_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     name: str
     id: int
     layout: _common_pb2.Layout
@@ -139,10 +140,11 @@ class Topic(_message.Message):
     strict_publish: bool
     scheduled_messages: int
     standby_mirror: str
-    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ...) -> None: ...
+    standby_namespace: bool
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ..., standby_namespace: bool = ...) -> None: ...
 
 class SegmentState(_message.Message):
-    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized")
+    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized", "skipped_offsets", "retained_skipped_offsets")
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LOADED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +157,8 @@ class SegmentState(_message.Message):
     COMPACTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     STABLE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SUMMARIZED_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_SKIPPED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     segment: int
     loaded: bool
     epoch: int
@@ -167,7 +171,9 @@ class SegmentState(_message.Message):
     compacted_bytes: int
     stable_offset: int
     summarized: bool
-    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ..., summarized: bool = ...) -> None: ...
+    skipped_offsets: int
+    retained_skipped_offsets: int
+    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ..., summarized: bool = ..., skipped_offsets: _Optional[int] = ..., retained_skipped_offsets: _Optional[int] = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
     __slots__ = ("name", "segments", "partitioner")

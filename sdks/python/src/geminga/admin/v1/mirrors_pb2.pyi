@@ -13,19 +13,45 @@ class MirrorState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MIRROR_STATE_FAILING: _ClassVar[MirrorState]
     MIRROR_STATE_DIVERGED: _ClassVar[MirrorState]
     MIRROR_STATE_PROMOTED: _ClassVar[MirrorState]
+    MIRROR_STATE_WRITABLE: _ClassVar[MirrorState]
+    MIRROR_STATE_SWITCHING: _ClassVar[MirrorState]
+    MIRROR_STATE_FORCED: _ClassVar[MirrorState]
+    MIRROR_STATE_NEEDS_FAIL_BACK: _ClassVar[MirrorState]
+    MIRROR_STATE_FAILING_BACK: _ClassVar[MirrorState]
 MIRROR_STATE_UNSPECIFIED: MirrorState
 MIRROR_STATE_COPYING: MirrorState
 MIRROR_STATE_FAILING: MirrorState
 MIRROR_STATE_DIVERGED: MirrorState
 MIRROR_STATE_PROMOTED: MirrorState
+MIRROR_STATE_WRITABLE: MirrorState
+MIRROR_STATE_SWITCHING: MirrorState
+MIRROR_STATE_FORCED: MirrorState
+MIRROR_STATE_NEEDS_FAIL_BACK: MirrorState
+MIRROR_STATE_FAILING_BACK: MirrorState
 
 class MirrorSpec(_message.Message):
-    __slots__ = ("kafka", "bytes_per_second")
+    __slots__ = ("kafka", "geminga", "bytes_per_second")
     KAFKA_FIELD_NUMBER: _ClassVar[int]
+    GEMINGA_FIELD_NUMBER: _ClassVar[int]
     BYTES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     kafka: KafkaSource
+    geminga: GemingaSource
     bytes_per_second: int
-    def __init__(self, kafka: _Optional[_Union[KafkaSource, _Mapping]] = ..., bytes_per_second: _Optional[int] = ...) -> None: ...
+    def __init__(self, kafka: _Optional[_Union[KafkaSource, _Mapping]] = ..., geminga: _Optional[_Union[GemingaSource, _Mapping]] = ..., bytes_per_second: _Optional[int] = ...) -> None: ...
+
+class GemingaSource(_message.Message):
+    __slots__ = ("urls", "namespaces", "ca_pem", "hold_ms", "round_ms")
+    URLS_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACES_FIELD_NUMBER: _ClassVar[int]
+    CA_PEM_FIELD_NUMBER: _ClassVar[int]
+    HOLD_MS_FIELD_NUMBER: _ClassVar[int]
+    ROUND_MS_FIELD_NUMBER: _ClassVar[int]
+    urls: _containers.RepeatedScalarFieldContainer[str]
+    namespaces: _containers.RepeatedScalarFieldContainer[str]
+    ca_pem: str
+    hold_ms: int
+    round_ms: int
+    def __init__(self, urls: _Optional[_Iterable[str]] = ..., namespaces: _Optional[_Iterable[str]] = ..., ca_pem: _Optional[str] = ..., hold_ms: _Optional[int] = ..., round_ms: _Optional[int] = ...) -> None: ...
 
 class KafkaSource(_message.Message):
     __slots__ = ("bootstrap_servers", "namespace", "topics", "exclude_topics", "tls", "ca_pem", "sasl_mechanism", "schema_registry_url", "skip_acls")
@@ -50,23 +76,25 @@ class KafkaSource(_message.Message):
     def __init__(self, bootstrap_servers: _Optional[_Iterable[str]] = ..., namespace: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., exclude_topics: _Optional[_Iterable[str]] = ..., tls: bool = ..., ca_pem: _Optional[str] = ..., sasl_mechanism: _Optional[str] = ..., schema_registry_url: _Optional[str] = ..., skip_acls: bool = ...) -> None: ...
 
 class MirrorCredentials(_message.Message):
-    __slots__ = ("username", "password", "certificate_pem", "key_pem", "schema_registry_username", "schema_registry_password")
+    __slots__ = ("username", "password", "certificate_pem", "key_pem", "schema_registry_username", "schema_registry_password", "token")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_PEM_FIELD_NUMBER: _ClassVar[int]
     KEY_PEM_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_REGISTRY_USERNAME_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_REGISTRY_PASSWORD_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
     username: str
     password: str
     certificate_pem: str
     key_pem: str
     schema_registry_username: str
     schema_registry_password: str
-    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., certificate_pem: _Optional[str] = ..., key_pem: _Optional[str] = ..., schema_registry_username: _Optional[str] = ..., schema_registry_password: _Optional[str] = ...) -> None: ...
+    token: str
+    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., certificate_pem: _Optional[str] = ..., key_pem: _Optional[str] = ..., schema_registry_username: _Optional[str] = ..., schema_registry_password: _Optional[str] = ..., token: _Optional[str] = ...) -> None: ...
 
 class Mirror(_message.Message):
-    __slots__ = ("name", "spec", "state", "error", "created_at_ms", "source_cluster_id", "lag_ms", "lag_offsets", "standby_topics", "promoted_topics", "problems", "topics", "groups")
+    __slots__ = ("name", "spec", "state", "error", "created_at_ms", "source_cluster_id", "lag_ms", "lag_offsets", "standby_topics", "promoted_topics", "problems", "topics", "groups", "waiting_for")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -80,6 +108,7 @@ class Mirror(_message.Message):
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     name: str
     spec: MirrorSpec
     state: MirrorState
@@ -93,7 +122,8 @@ class Mirror(_message.Message):
     problems: _containers.RepeatedCompositeFieldContainer[MirrorProblem]
     topics: _containers.RepeatedCompositeFieldContainer[MirrorTopic]
     groups: _containers.RepeatedCompositeFieldContainer[MirrorGroup]
-    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[MirrorSpec, _Mapping]] = ..., state: _Optional[_Union[MirrorState, str]] = ..., error: _Optional[str] = ..., created_at_ms: _Optional[int] = ..., source_cluster_id: _Optional[str] = ..., lag_ms: _Optional[int] = ..., lag_offsets: _Optional[int] = ..., standby_topics: _Optional[int] = ..., promoted_topics: _Optional[int] = ..., problems: _Optional[_Iterable[_Union[MirrorProblem, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[MirrorTopic, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[MirrorGroup, _Mapping]]] = ...) -> None: ...
+    waiting_for: str
+    def __init__(self, name: _Optional[str] = ..., spec: _Optional[_Union[MirrorSpec, _Mapping]] = ..., state: _Optional[_Union[MirrorState, str]] = ..., error: _Optional[str] = ..., created_at_ms: _Optional[int] = ..., source_cluster_id: _Optional[str] = ..., lag_ms: _Optional[int] = ..., lag_offsets: _Optional[int] = ..., standby_topics: _Optional[int] = ..., promoted_topics: _Optional[int] = ..., problems: _Optional[_Iterable[_Union[MirrorProblem, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[MirrorTopic, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[MirrorGroup, _Mapping]]] = ..., waiting_for: _Optional[str] = ...) -> None: ...
 
 class MirrorTopic(_message.Message):
     __slots__ = ("name", "state", "error", "partitions", "lag_offsets", "promoted_at_ms")
@@ -248,12 +278,16 @@ class PromoteMirrorRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., force: bool = ..., validate_only: bool = ..., quiet_ms: _Optional[int] = ...) -> None: ...
 
 class PromoteMirrorResponse(_message.Message):
-    __slots__ = ("topics", "obstacles")
+    __slots__ = ("topics", "obstacles", "lag_ms", "warnings")
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     OBSTACLES_FIELD_NUMBER: _ClassVar[int]
+    LAG_MS_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     topics: _containers.RepeatedCompositeFieldContainer[PromotedTopic]
     obstacles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topics: _Optional[_Iterable[_Union[PromotedTopic, _Mapping]]] = ..., obstacles: _Optional[_Iterable[str]] = ...) -> None: ...
+    lag_ms: int
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topics: _Optional[_Iterable[_Union[PromotedTopic, _Mapping]]] = ..., obstacles: _Optional[_Iterable[str]] = ..., lag_ms: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PromotedTopic(_message.Message):
     __slots__ = ("name", "partitions", "expiring_offsets")
@@ -264,6 +298,84 @@ class PromotedTopic(_message.Message):
     partitions: _containers.RepeatedCompositeFieldContainer[MirrorPartition]
     expiring_offsets: int
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[MirrorPartition, _Mapping]]] = ..., expiring_offsets: _Optional[int] = ...) -> None: ...
+
+class SwitchMirrorRequest(_message.Message):
+    __slots__ = ("name", "abort_transactions", "cancel", "only_wait")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ABORT_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
+    ONLY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    abort_transactions: bool
+    cancel: bool
+    only_wait: bool
+    def __init__(self, name: _Optional[str] = ..., abort_transactions: bool = ..., cancel: bool = ..., only_wait: bool = ...) -> None: ...
+
+class SwitchMirrorResponse(_message.Message):
+    __slots__ = ("done", "waiting_for", "pause_ms", "warnings")
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_MS_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    done: bool
+    waiting_for: str
+    pause_ms: int
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, done: bool = ..., waiting_for: _Optional[str] = ..., pause_ms: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class FailBackMirrorRequest(_message.Message):
+    __slots__ = ("name", "validate_only", "only_wait")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    ONLY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    validate_only: bool
+    only_wait: bool
+    def __init__(self, name: _Optional[str] = ..., validate_only: bool = ..., only_wait: bool = ...) -> None: ...
+
+class FailBackMirrorResponse(_message.Message):
+    __slots__ = ("done", "waiting_for", "tails", "deleted_topics", "recopied_topics")
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    TAILS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    RECOPIED_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    done: bool
+    waiting_for: str
+    tails: _containers.RepeatedCompositeFieldContainer[TailTopic]
+    deleted_topics: _containers.RepeatedScalarFieldContainer[str]
+    recopied_topics: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, done: bool = ..., waiting_for: _Optional[str] = ..., tails: _Optional[_Iterable[_Union[TailTopic, _Mapping]]] = ..., deleted_topics: _Optional[_Iterable[str]] = ..., recopied_topics: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class TailTopic(_message.Message):
+    __slots__ = ("topic", "saved_in", "messages", "republished")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    SAVED_IN_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    REPUBLISHED_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    saved_in: str
+    messages: int
+    republished: int
+    def __init__(self, topic: _Optional[str] = ..., saved_in: _Optional[str] = ..., messages: _Optional[int] = ..., republished: _Optional[int] = ...) -> None: ...
+
+class MirrorTailRequest(_message.Message):
+    __slots__ = ("name", "topics", "republish")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    REPUBLISH_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    topics: _containers.RepeatedScalarFieldContainer[str]
+    republish: bool
+    def __init__(self, name: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., republish: bool = ...) -> None: ...
+
+class MirrorTailResponse(_message.Message):
+    __slots__ = ("tails", "done")
+    TAILS_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    tails: _containers.RepeatedCompositeFieldContainer[TailTopic]
+    done: bool
+    def __init__(self, tails: _Optional[_Iterable[_Union[TailTopic, _Mapping]]] = ..., done: bool = ...) -> None: ...
 
 class DeleteMirrorRequest(_message.Message):
     __slots__ = ("name", "delete_standby_topics")

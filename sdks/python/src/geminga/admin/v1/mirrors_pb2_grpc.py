@@ -70,6 +70,21 @@ class MirrorsStub(object):
                 request_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorRequest.SerializeToString,
                 response_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorResponse.FromString,
                 _registered_method=True)
+        self.SwitchMirror = channel.unary_unary(
+                '/geminga.admin.v1.Mirrors/SwitchMirror',
+                request_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorResponse.FromString,
+                _registered_method=True)
+        self.FailBackMirror = channel.unary_unary(
+                '/geminga.admin.v1.Mirrors/FailBackMirror',
+                request_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorResponse.FromString,
+                _registered_method=True)
+        self.MirrorTail = channel.unary_unary(
+                '/geminga.admin.v1.Mirrors/MirrorTail',
+                request_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailRequest.SerializeToString,
+                response_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailResponse.FromString,
+                _registered_method=True)
         self.DeleteMirror = channel.unary_unary(
                 '/geminga.admin.v1.Mirrors/DeleteMirror',
                 request_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.DeleteMirrorRequest.SerializeToString,
@@ -130,6 +145,27 @@ class MirrorsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SwitchMirror(self, request, context):
+        """At the standby: makes it writable and its source a standby, without loss. The switch goes on after the call, which waits for up to 20 s.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FailBackMirror(self, request, context):
+        """At the old source, after a forced promotion: saves the messages that only it has, and follows the other cluster. It waits like a switch.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def MirrorTail(self, request, context):
+        """Lists the messages that a fail-back has saved, or publishes them again, which needs this cluster to be writable.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DeleteMirror(self, request, context):
         """Promoted topics, grants and schemas stay. NOT_EMPTY while topics are on standby, unless they are to be deleted.
         """
@@ -174,6 +210,21 @@ def add_MirrorsServicer_to_server(servicer, server):
                     servicer.PromoteMirror,
                     request_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorRequest.FromString,
                     response_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorResponse.SerializeToString,
+            ),
+            'SwitchMirror': grpc.unary_unary_rpc_method_handler(
+                    servicer.SwitchMirror,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorResponse.SerializeToString,
+            ),
+            'FailBackMirror': grpc.unary_unary_rpc_method_handler(
+                    servicer.FailBackMirror,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorResponse.SerializeToString,
+            ),
+            'MirrorTail': grpc.unary_unary_rpc_method_handler(
+                    servicer.MirrorTail,
+                    request_deserializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailRequest.FromString,
+                    response_serializer=geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailResponse.SerializeToString,
             ),
             'DeleteMirror': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteMirror,
@@ -371,6 +422,87 @@ class Mirrors(object):
             '/geminga.admin.v1.Mirrors/PromoteMirror',
             geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorRequest.SerializeToString,
             geminga_dot_admin_dot_v1_dot_mirrors__pb2.PromoteMirrorResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SwitchMirror(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Mirrors/SwitchMirror',
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.SwitchMirrorResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FailBackMirror(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Mirrors/FailBackMirror',
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.FailBackMirrorResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def MirrorTail(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.admin.v1.Mirrors/MirrorTail',
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailRequest.SerializeToString,
+            geminga_dot_admin_dot_v1_dot_mirrors__pb2.MirrorTailResponse.FromString,
             options,
             channel_credentials,
             insecure,
