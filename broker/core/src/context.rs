@@ -210,8 +210,9 @@ impl Context {
         }
     }
 
-    /// A standby that copies nothing also ends the streams that only read (SB12).
-    fn check_stream(&self, connection: &Connection) -> Result<(), Refusal> {
+    /// A standby that copies nothing also refuses and ends the streams that only read (SB12). A stream that is admitted in its own
+    /// task calls this then, since [`Self::lapsed`] looks again only after a change.
+    pub(crate) fn check_stream(&self, connection: &Connection) -> Result<(), Refusal> {
         self.check_admitted_writable(connection, false)?;
         let (pairings, pass) = (self.catalog.pairings(), connection.pass());
         if pairings.is_empty() || pass.is_mirror || pass.is_internal {

@@ -100,6 +100,7 @@ async fn open_stream(
             .map(|()| None);
     }
     shared.admit(connection, &open)?;
+    shared.check_stream(connection)?;
     let turn = connection.tenant().take(Pool::Lookups, 1).await;
     let (topic, id, source) = parse(shared, &open).await?;
     drop(turn);

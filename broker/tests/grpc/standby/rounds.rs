@@ -227,9 +227,10 @@ async fn a_switch_sends_readers_away_from_a_source_without_a_mirror() {
     let reader = Some(ReadFrom { from: Some(read_from::From::Offset(0)) });
     let open = OpenConsume { topic: TOPIC.into(), reader, ..OpenConsume::default() };
     let read = async {
-        let mut reader = client.open_consumer(open).await?;
+        let mut reader = client.open_consumer(open.clone()).await?;
         while reader.reply().await?.is_some() {}
         Ok::<(), tonic::Status>(())
     };
     assert_eq!(refused(read.await), Reason::Standby);
+    assert_eq!(refused(client.open_consumer(open).await), Reason::Standby, "a later reader");
 }
