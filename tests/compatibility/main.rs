@@ -93,6 +93,7 @@ async fn data_of_a_standalone_with_a_split_topic_half_messages_or_recalls_opens_
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_a_mirror_opens_whole() {
     compare_without_source(&samples::MIRROR, "bootstrap_servers").await;
+    compare_without_source(&samples::STANDBY, "source").await;
 }
 
 /// A mirror calls its stored source, so this takes that address, from a field of the first answer, and hangs up.

@@ -104,6 +104,8 @@ pub(crate) const USERS: Sample = sample!("0facd1b", "users");
 pub(crate) const SCHEDULED: Sample = sample!("c84616d", "scheduled");
 /// A mirror, its topic on standby with a gap, a held and a released group.
 pub(crate) const MIRROR: Sample = sample!("c84616d", "mirror");
+/// A standby cluster after a fail-back: its pairing, roles, a cut, copied cursors and a saved tail.
+pub(crate) const STANDBY: Sample = sample!("cf933ae", "standby");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
