@@ -126,6 +126,12 @@ pub(crate) fn inherit(list: &mut List, copied: &Copied, is_forced: bool) {
     }
 }
 
+/// The horizon that this log's view must reach to have the keys of its source's view; none if it has them (SB5).
+pub(crate) fn owed_horizon(list: &List, copied: &Copied) -> Option<Offset> {
+    let reached = list.compacted_to.max(list.log_start).0.max(copied.log_start);
+    (copied.first_offset > reached).then_some(Offset(copied.first_offset))
+}
+
 /// The distance from this cluster's generation to that in which the cursors have numbered their messages.
 pub(crate) fn generation_shift(role: &SegmentRole, copied: Option<&Copied>, generation: u8) -> i32 {
     let current = copied.filter(|copied| copied.phase == role.phase);

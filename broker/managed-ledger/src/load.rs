@@ -49,7 +49,9 @@ pub(crate) async fn load(
     if overrun::skip_used_offsets(resources, segment, &mut taken, used).await? {
         view = view_of(&taken.list);
     }
-    let copied = state.copied.take().filter(|_| taken.list.role.is_standby).map(Box::new);
+    let copied = state.copied.take().map(Box::new).filter(|copied| {
+        taken.list.role.is_standby || crate::copied::owed_horizon(&taken.list, copied).is_some()
+    });
     view.raise_log_start(Offset(copied.as_ref().map_or(0, |copied| copied.log_start)));
     // A cursor that damage reset to the beginning (C4) starts at the first retained offset.
     let first = view.first_offset_with_view();

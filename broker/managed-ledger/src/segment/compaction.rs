@@ -164,7 +164,8 @@ impl Owner {
         self.compaction.due = false;
         let (list, end) = (self.changes.list(), self.shared.stable_offset());
         let policy = self.shared.policy.borrow().clone();
-        let (start, forced) = (self.shared.view.log_start(), self.compaction.forced);
+        let owed = self.owed_horizon().filter(|_| policy.is_some()).unwrap_or(Offset(0)).min(end);
+        let (start, forced) = (self.shared.view.log_start(), self.compaction.forced.max(owed));
         // A purge also drops tombstones, so after a load it waits for the policy that says how long they stay.
         let purges = policy.as_ref().is_some_and(|policy| {
             due::is_purge_due(policy, list, start, self.compaction.dropped_below)

@@ -69,7 +69,9 @@ impl LogStart {
 impl Owner {
     pub(super) fn start_rule(&self, policy: &TierPolicy) -> StartRule {
         let level = self.shared.resources.feature_level.load(Ordering::Relaxed);
-        let has_view = self.changes.list().compacted_to > Offset(0) || self.compaction.is_running();
+        let has_view = self.changes.list().compacted_to > Offset(0)
+            || self.compaction.is_running()
+            || self.owed_horizon().is_some();
         match level >= LOG_START_SINCE {
             true => limits::start_rule(policy, has_view),
             false => StartRule::default(),

@@ -205,7 +205,7 @@ impl Owner {
             dedup_next: self.replay.next(),
             stable: self.shared.stable_offset(),
             copied_to: Offset(self.shared.copied_to.load(Ordering::Relaxed)),
-            compacting: self.compaction.is_running(),
+            compacting: self.compaction.is_running() || self.owed_horizon().is_some(),
             open_bytes: self.shared.view.open_bytes(),
             forced: self.old_ledgers.forced(),
             cold: self.shared.resources.cold.is_some(),

@@ -85,7 +85,7 @@ pub(super) struct Settling {
     reported_forgotten_recalls: bool,
     /// The number of entries that this owner has stored in the cursor log.
     pub(super) durable_entries: u64,
-    /// The origin of the cursors, on standby.
+    /// The origin of the cursors, on standby or while a compaction is owed.
     pub(super) copied: Option<Box<Copied>>,
 }
 

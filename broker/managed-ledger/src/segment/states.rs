@@ -154,6 +154,11 @@ impl Owner {
         Ok(written)
     }
 
+    /// Until a compaction has reached it, retention takes no key, also after a promotion.
+    pub(super) fn owed_horizon(&self) -> Option<Offset> {
+        copied::owed_horizon(self.changes.list(), self.settling.copied.as_deref()?)
+    }
+
     /// On standby the log loses only what the source's has lost. What the source's view has kept of that must be in this one's first.
     pub(super) fn policy_of_copy(&self, policy: Option<TierPolicy>) -> TierPolicy {
         let trimmed = Offset(self.settling.copied.as_ref().map_or(0, |it| it.first_offset));

@@ -167,6 +167,34 @@ async fn a_copy_keeps_what_its_source_has_in_a_view_until_it_has_one_too() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_promoted_copy_keeps_the_keys_of_a_compaction_on_demand() {
+    let brief = TierPolicy { retention_ms: Some(0), ..TierPolicy::default() };
+    for (has_time, terms) in [(true, 0), (false, 0), (false, 1)] {
+        let (mut source, mut copy) = pair().await;
+        source.settle(Settlement::UpTo(Offset(9))).await;
+        compact(&source.log).await;
+        source.reload().await;
+        source.log.set_policy(brief.clone());
+        source.world.clock.jump(DAY_MS);
+        pass(600.0).await;
+        copy.round(&source, 1).await;
+        if has_time {
+            copy.log.set_policy(brief.clone());
+            pass(60.0).await;
+            assert_eq!(copy.log.compaction().compacted_to, Offset(10));
+        }
+        copy.turn(false, terms).await;
+        copy.reload().await;
+        copy.world.clock.jump(DAY_MS);
+        pass(600.0).await;
+        copy.log.set_policy(brief.clone());
+        pass(600.0).await;
+        assert!(copy.log.first_offset() >= Offset(10));
+        assert_eq!(copy.offsets(true).await, Vec::from_iter(0..10));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_promoted_copy_continues_the_epochs_handles_producers_and_log_start() {
     for terms in [0, 1] {
         let (mut source, mut copy) = pair().await;
