@@ -12,7 +12,10 @@ use geminga_proto::{
     admin::v1::{self as pb, CredentialKind},
     names::TenantName,
 };
-use geminga_runtime::{reread::text_of, secret::Secret};
+use geminga_runtime::{
+    reread::text_of,
+    secret::{Secret, TOKEN_BYTES_MAX},
+};
 use serde_json::{Value, json};
 
 use super::{Code, Failure, Format, Global, access::removed, output};
@@ -106,8 +109,12 @@ pub fn secret_of(text: &str) -> Result<Secret, &'static str> {
     Ok(Secret::new(line))
 }
 
-/// An error does not repeat the path, which may be the secret by mistake.
 pub(crate) fn read_secret(path: &Path) -> Result<Secret, String> {
+    Ok(secret_of(&secret_text(path)?)?)
+}
+
+/// An error does not repeat the path, which may be the secret by mistake.
+pub(crate) fn secret_text(path: &Path) -> Result<String, String> {
     let source: Box<dyn Read> = match path.to_str() {
         Some("-") if io::stdin().is_terminal() => {
             return Err("a terminal would show the secret: use a pipe or a file".to_owned());
@@ -117,10 +124,10 @@ pub(crate) fn read_secret(path: &Path) -> Result<Secret, String> {
     };
     let mut bytes = Vec::new();
     source
-        .take(4 * SECRET_BYTES_MAX as u64)
+        .take(4 * TOKEN_BYTES_MAX as u64)
         .read_to_end(&mut bytes)
         .map_err(|error| error.to_string())?;
-    Ok(secret_of(&text_of(&bytes))?)
+    Ok(text_of(&bytes))
 }
 
 fn request_of(user: &Principal, args: SetArgs) -> Result<pb::SetUserRequest, Failure> {

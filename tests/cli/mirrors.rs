@@ -95,6 +95,22 @@ fn a_wrong_mirror_command_names_its_cause_and_repeats_no_secret() {
     }
 }
 
+#[test]
+fn a_source_token_may_be_as_long_as_a_jwt_and_have_space_around_it() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    let line = format!(
+        "mirror check dr --source {} --namespace default --source-token-file -",
+        server.server
+    );
+    // 7: the check has run, and refuses a cluster as its own source.
+    for (token, code) in [("x".repeat(2_000), 7), ("x\n  \n".to_owned(), 7), ("x y".to_owned(), 2)]
+    {
+        let output = server.run_with(&words(&line), token.as_str());
+        assert_eq!(output.status.code(), Some(code), "{}", text(&output.stderr));
+    }
+}
+
 fn answer(server: &Standalone, line: &str) -> Value {
     let output = server.run(&words(&format!("{line} -o json")));
     serde_json::from_slice(&output.stdout)

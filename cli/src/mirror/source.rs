@@ -6,9 +6,12 @@ use geminga_client::namespace_name;
 use geminga_proto::admin::v1::{
     GemingaSource, KafkaSource, Mirror, MirrorCredentials, MirrorSpec, mirror_spec::Source,
 };
-use geminga_runtime::reread::text_of;
+use geminga_runtime::{reread::text_of, secret::Secret};
 
-use crate::{Failure, args, user::read_secret};
+use crate::{
+    Failure, args,
+    user::{read_secret, secret_text},
+};
 
 const PEM_BYTES_MAX: usize = 1 << 20;
 
@@ -189,7 +192,7 @@ impl SourceArgs {
     /// None if no flag gives any.
     pub(super) fn credentials(&self) -> Result<Option<MirrorCredentials>, Failure> {
         let given = MirrorCredentials {
-            token: password("--source-token-file", self.source_token_file.as_deref())?,
+            token: token("--source-token-file", self.source_token_file.as_deref())?,
             username: self.username.clone().unwrap_or_default(),
             password: password("--password-file", self.password_file.as_deref())?,
             certificate_pem: pem("--source-cert-file", self.source_cert_file.as_deref())?,
@@ -223,6 +226,12 @@ fn wrong(flag: &str, why: &str) -> Failure {
 fn password(flag: &str, file: Option<&Path>) -> Result<String, Failure> {
     let Some(file) = file else { return Ok(String::new()) };
     read_secret(file).map(|secret| secret.reveal().to_owned()).map_err(|why| wrong(flag, &why))
+}
+
+fn token(flag: &str, file: Option<&Path>) -> Result<String, Failure> {
+    let Some(file) = file else { return Ok(String::new()) };
+    let text = secret_text(file).map_err(|why| wrong(flag, &why))?;
+    Secret::token(&text).map(|token| token.reveal().to_owned()).map_err(|why| wrong(flag, why))
 }
 
 fn pem(flag: &str, file: Option<&Path>) -> Result<String, Failure> {
