@@ -59,7 +59,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_managed_ledger::{Claim as LedgerClaim, LoadError, ManagedLedgers};
+use geminga_managed_ledger::{Claim as LedgerClaim, LoadError, ManagedLedgers, Status};
 use geminga_metadata::{LeaseKeeper, LeaseStatus, LeaseStatusSetter, SharedStore};
 use geminga_proto::{
     ids::{Bundle, SegmentId, TopicId},
@@ -646,7 +646,10 @@ impl Ownership {
     async fn watch_segment(self, segment: Arc<Segment>) {
         let why = segment.fenced().await;
         if self.inner.registry.fenced(segment.id(), &segment) {
-            tracing::warn!(topic = %segment.id().topic, segment = segment.id().segment, %why, "segment fenced");
+            // A copy closes itself at each cut.
+            if *segment.ledger().status().borrow() != Status::Closed {
+                tracing::warn!(topic = %segment.id().topic, segment = segment.id().segment, %why, "segment fenced");
+            }
             self.inner.parts.metrics.segments.dec();
             segment.end(why);
         }

@@ -328,6 +328,7 @@ pub(crate) async fn explain(
     shared.admit(connection, &request)?;
     let (topic, subscription) =
         subscription_for(shared, connection, &request.topic, &request.subscription).await?;
+    shared.catalog.pairings().check_writable(topic.name.namespace())?;
     let ids = subscription.segments_named(&topic, request.segment)?;
     let time_limit = shared.config.limits.busy_after;
     let asked = ids.into_iter().map(|id| {

@@ -19,7 +19,7 @@ use super::{
     switch,
     users::Users,
 };
-use crate::DIVERGED;
+use crate::{DIVERGED, store};
 
 const LEAD_CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -116,6 +116,8 @@ async fn reported_step(leader: &mut Leader) -> bool {
     leader.report.waiting_for.clear();
     match step(leader).await {
         Ok(()) => leader.report.error.clear(),
+        // The report of a step that was cut short may be stored late, so this is part of a healthy switch.
+        Err(error) if error == store::conflict() => return false,
         Err(error) => {
             mirror.metrics.count_error(&mirror.name);
             if let Some(span) = &mut span {
@@ -166,6 +168,11 @@ async fn watch_standby(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refus
     if !theirs.is_paired {
         return Err(not_ready(
             "the other cluster is no standby any more: create the mirror there again, or delete this one",
+        ));
+    }
+    if !theirs.pairing.is_standby && !snapshot.pairing.terms.starts_with(&theirs.pairing.terms) {
+        return Err(not_ready(
+            "the other cluster was promoted by force, and both are writable: fail back at the one that is to yield",
         ));
     }
     let source_generation = Some(theirs.generation);

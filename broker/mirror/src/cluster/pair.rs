@@ -89,7 +89,7 @@ async fn survey(mirror: &Mirror, report: &mut CheckMirrorResponse) -> Result<(),
         check_free(&theirs.pairing, access.handle().cluster_id(), &mirror.names())?;
         if let Some(topic) = access.topics_in(namespaces).await?.first() {
             let message = format!(
-                "{} exists here, and a standby begins empty: create the mirror at the standby first, or delete the topics",
+                "{} exists here, and a standby begins empty: create the mirror at the standby first, or delete the topics and the namespace",
                 topic.name
             );
             return Err(Refusal::new(Reason::NotEmpty, message));

@@ -1,6 +1,7 @@
 //! Pairing, rounds, switches and promotions, through the admin API.
 
 use futures::future::join;
+use geminga_metadata::{Op, Txn};
 use geminga_proto::{
     internal::v1::{
         SourceRequest,
@@ -11,8 +12,8 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::Pairing,
     v1::{
-        Accept, Batch, BeginTransactionRequest, OffsetRange, OpenPublish, RecordIndex, Settle,
-        consume_frame::Frame, consume_reply::Reply, publish_frame, settle,
+        Accept, Batch, BeginTransactionRequest, ExplainRequest, OffsetRange, OpenPublish,
+        RecordIndex, Settle, consume_frame::Frame, consume_reply::Reply, publish_frame, settle,
     },
 };
 use tonic::Status;
@@ -299,4 +300,42 @@ async fn a_mirror_needs_its_role_another_cluster_and_an_empty_standby() {
     assert!(!format!("{:?}", describe(&west).await).contains(&token));
     let second = pb::CreateMirrorRequest { name: "n".into(), ..request };
     assert_eq!(refused(calls.create_mirror(second).await), Reason::AlreadyExists);
+}
+
+#[tokio::test]
+async fn both_clusters_report_that_both_are_writable() {
+    let Regions { east, west } = Box::pin(paired()).await;
+    force(&west).await;
+    reaches(&west, MirrorState::Writable).await;
+    force(&east).await;
+    for cluster in [&east, &west] {
+        let reports = async || describe(cluster).await.error.contains("both are writable");
+        eventually("it is reported", reports).await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_names_itself_as_the_reason_why_nothing_is_delivered() {
+    let Regions { east, west } = Box::pin(paired()).await;
+    acknowledge_the_second(&east).await;
+    caught_up(&west).await;
+    let request = ExplainRequest { topic: TOPIC.into(), subscription: "s".into(), segment: None };
+    assert_eq!(refused(west.client().await.subscriber().explain(request).await), Reason::Standby);
+}
+
+#[tokio::test]
+async fn a_late_report_repeats_the_round_and_is_no_failure() {
+    let Regions { east, west } = Regions::start().await;
+    east.client().await.topic(OUTPUT, 1).await;
+    let first = open_transaction(&east).await;
+    open_transaction(&east).await;
+    mirrors(&west).await.create_mirror(creation(source_of(&east), "")).await.expect("created");
+    waits_for(&west, "an open transaction").await;
+    let key = keys::mirror_part("m", keys::MIRROR_ROUND);
+    let report = async || west.store.get(&key).await.expect("read").1.expect("stored").value;
+    let (before, errors) = (report().await, west.metric("geminga_broker_mirror_errors"));
+    west.store.txn(Txn::new().then(Op::put(key.clone(), before.clone()))).await.expect("stored");
+    east.client().await.commit(&first).await;
+    eventually("the next round has begun", async || report().await != before).await;
+    assert_eq!(west.metric("geminga_broker_mirror_errors"), errors);
 }
