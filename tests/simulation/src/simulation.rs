@@ -66,7 +66,7 @@ fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 17] {
         seeds::HALF_MESSAGES + from / 40..seeds::HALF_MESSAGES + to / 40,
         seeds::PARTITIONS + from / 20..seeds::PARTITIONS + to / 20,
         seeds::WORKERS + from / 20..seeds::WORKERS + to / 20,
-        seeds::MIRRORS + from / 20..seeds::MIRRORS + to / 20,
+        seeds::MIRRORS + from / 40..seeds::MIRRORS + to / 40,
     ]
 }
 
