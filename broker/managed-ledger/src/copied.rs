@@ -61,7 +61,9 @@ pub(crate) async fn export(
     }
     // A compacted view keeps what its log has lost.
     let trimmed = if list.compacted_to > Offset(0) { Offset(0) } else { list.first_offset };
+    let owed = state.copied.as_ref().and_then(|copied| owed_horizon(&list, copied));
     state.copied = Some(Copied {
+        compacted_to: owed.unwrap_or(list.compacted_to).0,
         epoch: list.epoch.0,
         handle_key: Bytes::copy_from_slice(&list.handle_key.0),
         log_start: list.log_start.max(trimmed).0,
@@ -129,7 +131,7 @@ pub(crate) fn inherit(list: &mut List, copied: &Copied, is_forced: bool) {
 /// The horizon that this log's view must reach to have the keys of its source's view; none if it has them (SB5).
 pub(crate) fn owed_horizon(list: &List, copied: &Copied) -> Option<Offset> {
     let reached = list.compacted_to.max(list.log_start).0.max(copied.log_start);
-    (copied.first_offset > reached).then_some(Offset(copied.first_offset))
+    (copied.compacted_to > reached).then_some(Offset(copied.compacted_to))
 }
 
 /// The distance from this cluster's generation to that in which the cursors have numbered their messages.

@@ -164,8 +164,8 @@ impl Owner {
         let trimmed = Offset(self.settling.copied.as_ref().map_or(0, |it| it.first_offset));
         let mut policy = policy.unwrap_or_default().keeping_all();
         policy.compaction.lag_max_ms = None;
-        policy.deleted_below =
-            trimmed.min(self.changes.list().compacted_to).max(self.shared.view.log_start());
+        let covered = self.owed_horizon().map_or(trimmed, |_| self.changes.list().compacted_to);
+        policy.deleted_below = trimmed.min(covered).max(self.shared.view.log_start());
         policy
     }
 }

@@ -173,10 +173,12 @@ async fn a_promoted_copy_keeps_the_keys_of_a_compaction_on_demand() {
         let (mut source, mut copy) = pair().await;
         source.settle(Settlement::UpTo(Offset(9))).await;
         compact(&source.log).await;
-        source.reload().await;
-        source.log.set_policy(brief.clone());
-        source.world.clock.jump(DAY_MS);
-        pass(600.0).await;
+        if terms > 0 {
+            source.reload().await;
+            source.log.set_policy(brief.clone());
+            source.world.clock.jump(DAY_MS);
+            pass(600.0).await;
+        }
         copy.round(&source, 1).await;
         if has_time {
             copy.log.set_policy(brief.clone());
