@@ -4,6 +4,7 @@ mod amqp;
 mod auth;
 mod balance;
 mod dev_container;
+mod inline_work;
 mod kafka;
 mod listener;
 mod memory;
@@ -16,11 +17,13 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time
 use geminga_managed_ledger::backups::BackupStorage;
 use geminga_runtime::tls::{Links, ServerTls};
 
+pub(crate) use self::inline_work::is_work_inline;
 pub use self::{
     amqp::AmqpConfig,
     auth::{AuthConfig, IssuerConfig, IssuerKind, Login, Mode, check_keys_url},
     balance::BalanceConfig,
     dev_container::DevContainer,
+    inline_work::keep_work_inline,
     kafka::KafkaConfig,
     listener::{
         AMQP, AMQP_MANAGEMENT, Addressing, GRPC, KAFKA, ListenerConfig, PULSAR, ROCKETMQ,

@@ -11,6 +11,8 @@ use geminga_runtime::io::Io;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::config::is_work_inline;
+
 /// One thread for each core, and a permit for each. Work waits in its caller, where a budget counts it, and is freed when the
 /// caller gives up.
 #[derive(Debug)]
@@ -38,6 +40,9 @@ impl Threads {
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::thread::Result<T> {
+        if is_work_inline() {
+            return catch_unwind(AssertUnwindSafe(work));
+        }
         let permit = self.idle.acquire().await;
         let job = move || {
             let _permit = permit;
@@ -77,6 +82,10 @@ impl TenantThreads {
         tenant: &TenantName,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::thread::Result<T> {
+        // Simulations that run side by side must not wait for each other's shares.
+        if is_work_inline() {
+            return catch_unwind(AssertUnwindSafe(work));
+        }
         let permit = self.share_of(tenant).acquire_owned().await;
         let job = move || {
             let _permit = permit;

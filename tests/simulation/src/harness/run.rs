@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use geminga_broker::config::keep_work_inline;
 use geminga_ledger::bookie_rpc::{Bookies, EntryAnswer, EntryRange, ReadRequest};
 use geminga_metadata::FaultPlan;
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
@@ -96,6 +97,7 @@ pub(crate) enum Layer {
 
 /// Runs one seed on a runtime of its own.
 pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
+    keep_work_inline();
     let mut builder = tokio::runtime::Builder::new_current_thread();
     if matches!(
         layer,

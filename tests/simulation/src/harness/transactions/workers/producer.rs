@@ -142,7 +142,7 @@ fn laid_out(round: Round, workers: u64) -> Option<Vec<JobPlan>> {
     })
 }
 
-/// A size limit stands in for a schema, which is checked at the same place but on threads that no seed controls.
+/// A size limit stands in for a schema, which is checked at the same place.
 async fn refuse_every_message(client: &mut Client) {
     let request = UpdateTopicRequest {
         name: full_name(INPUT),
