@@ -290,8 +290,8 @@ async fn an_absent_standby_does_not_block_its_source_and_a_restored_source_stops
     on_store(&east.cluster, &url, &["restore", "--in-place", "--yes"]).await.expect("restored");
     east.cluster.process(&brokers[0]).wrote("this process starts again").await;
     east.cluster.ready(&brokers[0]).await;
-    let producer = east.client.producer(ORDERS).build().await.expect("a producer");
-    producer.send(Message::new("after the restore")).await.expect("sent").await.expect("stored");
+    east.reaches(MirrorState::NeedsFailBack).await;
+    assert!(!east.is_writable().await, "a restored cluster stands by (SB13)");
     let stopped = west.reaches(MirrorState::Diverged).await;
     assert!(stopped.error.contains("restored"), "{stopped:?}");
     for args in
@@ -300,6 +300,10 @@ async fn an_absent_standby_does_not_block_its_source_and_a_restored_source_stops
         let refused = west.try_cli(args).await.expect_err("the mirror has stopped");
         assert!(refused.contains("restored"), "{args:?}: {refused}");
     }
+    east.cli(&["mirror", "promote", MIRROR, "--force", "-y"]).await;
+    let producer = east.client.producer(ORDERS).build().await.expect("a producer");
+    producer.send(Message::new("after the restore")).await.expect("sent").await.expect("stored");
+    east.reaches(MirrorState::Writable).await;
     assert!(read(&west, ORDERS).await == copied, "the copy has changed since the restore");
     assert_eq!((east.is_writable().await, west.is_writable().await), (true, false));
     tokio::join!(east.assert_keeps_secrets(), west.assert_keeps_secrets());
