@@ -64,7 +64,8 @@ pub(crate) async fn export(
     let owed = state.copied.as_ref().and_then(|copied| owed_horizon(&list, copied));
     state.copied = Some(Copied {
         compacted_to: owed.unwrap_or(list.compacted_to).0,
-        epoch: list.epoch.0,
+        // With that of its load on standby, so that the last round of a switch stores no idle segment again.
+        epoch: list.epoch.0 + u64::from(!list.role.is_standby),
         handle_key: Bytes::copy_from_slice(&list.handle_key.0),
         log_start: list.log_start.max(trimmed).0,
         external_log_start: list.external_log_start.0,

@@ -11,7 +11,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
-use super::{LEASES_MAX, Ownership, Segment, has_policies, moves::CLOSE_MAX};
+use super::{LEASES_MAX, Ownership, Segment, has_policies, moves::CLOSE_MAX, turns::in_turn};
 use crate::{
     catalog::{ConfiguredPolicies, Subscription, Topic, on_standby},
     errors::{Refusal, loading, not_owner},
@@ -82,13 +82,26 @@ impl Ownership {
         id: SegmentId,
         phase: u64,
     ) -> Result<Arc<Segment>, Refusal> {
-        let mut segment = self.segment(id).await?;
+        let mut segment = self.segment_in_turn(id).await?;
         if segment.ledger().role().phase < phase {
             self.begin_align(&segment);
             drop(segment);
-            segment = self.segment(id).await?;
+            segment = self.segment_in_turn(id).await?;
         }
         if segment.ledger().role().phase < phase { Err(loading(id)) } else { Ok(segment) }
+    }
+
+    /// As [`Self::segment`], but an alignment that is under way keeps its turn.
+    #[boxed]
+    async fn segment_in_turn(&self, id: SegmentId) -> Result<Arc<Segment>, Refusal> {
+        if let Some(mut load) = self.inner.registry.load_of(id) {
+            let within = self.inner.parts.config.limits.load_deadline;
+            timeout(within, load.wait_for(Option::is_some))
+                .await
+                .map(drop)
+                .map_err(|_| loading(id))?;
+        }
+        self.segment(id).await
     }
 
     /// Aligns the loaded segments after each change of a record. Runs until it is dropped.
@@ -113,18 +126,24 @@ impl Ownership {
         }
     }
 
-    /// From now on requests wait for the next load.
+    /// From now on requests wait for the next load. Segments leave standby in turns, so that no client waits for the idle ones.
     fn begin_align(&self, segment: &Arc<Segment>) {
-        if self.inner.registry.begin_reload(segment) {
-            self.inner.parts.metrics.segments.dec();
-            self.inner
-                .parts
-                .tasks
-                .spawn("segment alignment", self.clone().reload(Arc::clone(segment)));
-        }
+        let Some(mut requests) = self.inner.registry.begin_reload(segment) else { return };
+        self.inner.parts.metrics.segments.dec();
+        let (this, segment) = (self.clone(), Arc::clone(segment));
+        self.inner.parts.tasks.spawn("segment alignment", async move {
+            let turn = match segment.is_standby() {
+                true => this.inner.turns.promotion(requests.changed()).await,
+                false => None,
+            };
+            // It would hold the loaded segment.
+            drop(requests);
+            in_turn(turn, this.reload(segment)).await;
+        });
     }
 
-    async fn reload(self, segment: Arc<Segment>) {
+    #[boxed]
+    async fn reload(&self, segment: Arc<Segment>) {
         let (id, ledger) = (segment.id(), segment.ledger());
         let _late = timeout(LEASES_MAX, segment.stop_deliveries()).await;
         segment.end(loading(id));
@@ -140,7 +159,7 @@ impl Ownership {
         drop(segment);
         match self.leaving(id) {
             Some(to) => self.inner.registry.loaded_with(id, Err(not_owner(id, &to))),
-            None => self.load(id).await,
+            None => self.clone().load(id).await,
         }
     }
 }

@@ -53,7 +53,7 @@ struct Slot {
 
 #[derive(Debug)]
 enum State {
-    /// Also while it is being unloaded: a request then waits for the next load.
+    /// Also while it is being unloaded: a request then waits for the next load. Each request notifies the receivers.
     Loading(watch::Sender<LoadResult>),
     Served {
         segment: Arc<Segment>,
@@ -86,6 +86,7 @@ impl Registry {
                 return Turn::Served(Arc::clone(segment));
             }
             Some(Slot { state: State::Loading(sender), .. }) => {
+                sender.send_modify(|_| {});
                 return Turn::Wait(sender.subscribe());
             }
             Some(Slot { state: State::Resting { until, refusal }, failures }) => {
@@ -207,17 +208,26 @@ impl Registry {
         is_idle
     }
 
-    /// Takes a segment out of service, unless that has happened. Requests wait for the caller's load.
-    pub(super) fn begin_reload(&self, old: &Arc<Segment>) -> bool {
+    /// Takes a segment out of service, unless that has happened. Requests wait for the caller's load, and notify the receiver.
+    pub(super) fn begin_reload(&self, old: &Arc<Segment>) -> Option<watch::Receiver<LoadResult>> {
         let mut slots = self.slots.write();
-        let Some(slot) = slots.get_mut(&old.id()) else { return false };
+        let slot = slots.get_mut(&old.id())?;
         let is_served =
             matches!(&slot.state, State::Served { segment, .. } if Arc::ptr_eq(segment, old));
-        if is_served {
-            *slot = Slot { state: State::Loading(watch::Sender::new(None)), failures: 0 };
+        is_served.then(|| {
+            let (sender, requests) = watch::channel(None);
+            *slot = Slot { state: State::Loading(sender), failures: 0 };
             self.note_removal(old.id());
+            requests
+        })
+    }
+
+    /// The load that is under way. This is no request.
+    pub(super) fn load_of(&self, id: SegmentId) -> Option<watch::Receiver<LoadResult>> {
+        match self.slots.read().get(&id) {
+            Some(Slot { state: State::Loading(sender), .. }) => Some(sender.subscribe()),
+            _ => None,
         }
-        is_served
     }
 
     /// True if a request waits, so that the caller must load the segment.
@@ -254,14 +264,17 @@ impl Registry {
         }
     }
 
-    /// Loads that are under way, of the segments that `which` selects.
+    /// Requests the loads that are under way, of the segments that `which` selects.
     pub(super) fn loading(
         &self,
         which: impl Fn(SegmentId) -> bool,
     ) -> Vec<watch::Receiver<LoadResult>> {
         let slots = self.slots.read();
         let loading = slots.iter().filter_map(|(id, slot)| match &slot.state {
-            State::Loading(sender) if which(*id) => Some(sender.subscribe()),
+            State::Loading(sender) if which(*id) => {
+                sender.send_modify(|_| {});
+                Some(sender.subscribe())
+            }
             _ => None,
         });
         loading.collect()
@@ -329,6 +342,15 @@ mod tests {
         assert_eq!(pauses[0], Duration::from_millis(50));
         assert!(pauses.windows(2).all(|p| p[0] <= p[1]));
         assert_eq!(pauses[11], Duration::from_secs(5));
+    }
+
+    #[tokio::test]
+    async fn a_load_learns_of_a_request_but_not_of_an_observer() {
+        let registry = Registry::default();
+        let Turn::Load(load) = registry.ask(ID) else { panic!("the first one loads") };
+        assert!(registry.load_of(ID).is_some() && matches!(load.has_changed(), Ok(false)));
+        assert!(matches!(registry.ask(ID), Turn::Wait(_)));
+        assert!(matches!(load.has_changed(), Ok(true)));
     }
 
     #[tokio::test]

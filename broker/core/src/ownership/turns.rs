@@ -21,6 +21,7 @@ const PAUSE_TURN_MAX: Duration = Duration::from_millis(300);
 pub(super) struct Turns {
     loads: Semaphore,
     unasked: Semaphore,
+    promotions: Semaphore,
     pauses: Semaphore,
     moves: parking_lot::Mutex<BTreeMap<Bundle, Arc<Mutex<()>>>>,
 }
@@ -30,6 +31,7 @@ impl Default for Turns {
         Self {
             loads: Semaphore::new(LOADS_MAX),
             unasked: Semaphore::new(UNASKED_MAX),
+            promotions: Semaphore::new(LOADS_MAX),
             pauses: Semaphore::new(1),
             moves: parking_lot::Mutex::default(),
         }
@@ -40,6 +42,15 @@ impl Turns {
     /// Runs a load once it has a permit.
     pub(super) async fn load<T>(&self, load: impl Future<Output = T>) -> T {
         in_turn(self.loads.acquire().await.ok(), load).await
+    }
+
+    /// A permit to take a segment off standby, or none as soon as the segment is `requested`.
+    pub(super) async fn promotion(&self, requested: impl Future) -> Option<SemaphorePermit<'_>> {
+        tokio::select! {
+            biased;
+            permit = self.promotions.acquire() => permit.ok(),
+            _ = requested => None,
+        }
     }
 
     /// A permit for a move that pauses clients: several such moves at once would each take longer.
@@ -73,7 +84,7 @@ pub(super) async fn in_turn<T>(
 
 #[cfg(test)]
 mod tests {
-    use futures::future::join_all;
+    use futures::future::{join_all, pending};
     use tokio::time::{Instant, sleep};
 
     use super::*;
@@ -100,6 +111,14 @@ mod tests {
         assert!(timeout(TURN_MAX, turns.move_of(Bundle(2))).await.is_ok());
         drop(first);
         assert!(timeout(TURN_MAX, turns.move_of(Bundle(1))).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_requested_segment_is_promoted_before_those_that_wait_for_their_turn() {
+        let turns = Turns::default();
+        let _held = join_all((0..LOADS_MAX).map(|_| turns.promotion(pending::<()>()))).await;
+        assert!(timeout(TURN_MAX, turns.promotion(pending::<()>())).await.is_err());
+        assert!(timeout(TURN_MAX, turns.promotion(sleep(TURN_MAX / 2))).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

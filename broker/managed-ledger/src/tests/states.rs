@@ -126,6 +126,23 @@ async fn an_unchanged_state_is_not_sent_and_a_closed_segment_is_not_loaded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn going_on_standby_changes_no_state() {
+    let (mut source, mut copy) = pair().await;
+    let mut session = Producer::open(&source.log, ProducerIdentity::Session, 1).await;
+    session.send(&source.log, 2).await.expect("stored");
+    source.settle(Settlement::UpTo(Offset(3))).await;
+    for round in 1..3 {
+        let known = source.state(&[]).await.version;
+        copy.round(&source, round).await;
+        source.turn(true, 0).await;
+        assert!(source.closed_state(known).await.expect("closed").cursors.is_empty(), "{round}");
+        copy.turn(false, 0).await;
+        assert!(copy.log.epoch() > source.log.epoch());
+        std::mem::swap(&mut source, &mut copy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_expires_nothing_and_is_trimmed_only_by_the_copied_start() {
     let (source, mut copy) = pair().await;
     source.settle(Settlement::UpTo(Offset(4))).await;
