@@ -65,6 +65,9 @@ class Application:
     def has_ended(self) -> bool:
         return self._runs[-1].process.poll() is not None
 
+    def has_sent(self) -> bool:
+        return any(line.startswith("sent ") for line in self._runs[-1].lines())
+
     def _times(self, verb: str, since_ms: int) -> set[int]:
         times = (int(line.split()[1]) for one in self._runs for line in one.lines() if line.startswith(f"{verb} "))
         return {time for time in times if time > since_ms}

@@ -32,6 +32,13 @@ def wait(apps: list[Application], holds: Callable[[Application], bool], limit: i
         time.sleep(0.5)
 
 
+def restart(apps: list[Application]) -> None:
+    """One by one, since JVMs that start together can use up a first call's timeout."""
+    for app in apps:
+        app.restart()
+        wait([app], Application.has_sent)
+
+
 def outcome(app: Application, what: str, holds: bool, more: str = "") -> Outcome:
     name = f"{app.library.name} {what}"
     return Outcome(name, State.PASSED) if holds else Outcome(name, State.FAILED, f"{app.errors()}\n{more}")
@@ -65,8 +72,7 @@ def after(event: str, apps: list[Application], kept_since_ms: int) -> Iterator[O
         seen = FOLLOWS if follows(app) else RESTART
         said = cell(app, event, seen if UPDATES else "")
         yield outcome(app, f"does as the manual says after a {event}", said in (seen, RESTART), f"it says: {said}; see UPDATE_DOCS")
-    for app in apps:
-        app.restart()
+    restart(apps)
     yield from work(apps, f"after a {event} and a restart")
     until_ms = now_ms()
     wait(apps, lambda app: not app.missing(kept_since_ms, until_ms))
@@ -84,7 +90,7 @@ def clients(directory: Path, part: str) -> list[Outcome]:
         for app in apps:
             if app.library.protocol not in ("amqp", "pulsar"):
                 east.geminga("topic", "create", app.library.name, "--segments", 1)
-            app.restart()
+        restart(apps)
         outcomes, began_ms = work(apps, "at first"), now_ms()
 
         west.geminga("mirror", "switch", "dr", "--wait", "1m", "-y")
