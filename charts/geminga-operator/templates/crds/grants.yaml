@@ -76,13 +76,14 @@ spec:
                 pattern: ^(anonymous|(user|k8s|oidc|group|cert):.+)$
                 type: string
               role:
-                description: view, publish, consume, declare, manage or admin.
+                description: view, publish, consume, declare, manage, mirror or admin.
                 enum:
                 - view
                 - publish
                 - consume
                 - declare
                 - manage
+                - mirror
                 - admin
                 type: string
               scope:

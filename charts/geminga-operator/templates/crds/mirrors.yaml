@@ -19,6 +19,9 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
+    - jsonPath: .status.state
+      name: State
+      type: string
     - jsonPath: .status.lagSeconds
       name: Lag
       type: integer
@@ -45,7 +48,9 @@ spec:
           deletes nothing, and the copying goes on.
         properties:
           spec:
-            description: A mirror. Promotion is no field, because a sync could undo it.
+            description: >-
+              A mirror. No field says which side is writable, because a sync could undo a
+              promotion or a switch.
             properties:
               bytesPerSecond:
                 description: "The bandwidth limit for all brokers together; absent: none."
@@ -74,8 +79,61 @@ spec:
                 x-kubernetes-validations:
                 - message: it cannot move to another cluster
                   rule: self == oldSelf
+              geminga:
+                description: >-
+                  Another Geminga cluster, which has a mirror that names this one. The cluster
+                  that gets its mirror first is the standby.
+                nullable: true
+                properties:
+                  caConfigMap:
+                    description: "ConfigMap whose ca.crt has the other cluster's CAs; absent: the system's."
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9][-.a-z0-9]*$
+                    type: string
+                  credentialsSecret:
+                    description: |-
+                      Secret with token, or tls.crt and tls.key, of a principal with the role mirror in the other cluster. Its annotation
+                      geminga.io/mirror must name this object.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9][-.a-z0-9]*$
+                    type: string
+                  holdMs:
+                    description: "The source keeps uncopied messages until they are this old, whatever its retention; absent: a day."
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  namespaces:
+                    description: Each is tenant/namespace. They switch together, and cannot be changed.
+                    items:
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  roundMs:
+                    description: "The pause between two copies of acks and settings; absent: 5,000."
+                    format: int32
+                    maximum: 60000.0
+                    minimum: 10.0
+                    nullable: true
+                    type: integer
+                  urls:
+                    description: >-
+                      The other cluster's own addresses, each a URL with http or https. They are
+                      tried in turn.
+                    items:
+                      type: string
+                    minItems: 1
+                    type: array
+                required:
+                - namespaces
+                - urls
+                type: object
               kafka:
-                description: The source.
+                description: A Kafka cluster to move in from.
+                nullable: true
                 properties:
                   bootstrapServers:
                     description: Each is HOST:PORT.
@@ -131,8 +189,8 @@ spec:
               namespace:
                 default: public/default
                 description: >-
-                  The namespace on the server, tenant/namespace, that gets the topics. It cannot
-                  be changed.
+                  The namespace on the server, tenant/namespace, that gets Kafka's topics. It
+                  cannot be changed.
                 maxLength: 401
                 minLength: 3
                 pattern: ^[A-Za-z0-9._~-]+/[A-Za-z0-9._~-]+$
@@ -142,7 +200,6 @@ spec:
                   rule: self == oldSelf
             required:
             - clusterRef
-            - kafka
             type: object
           status:
             default:
@@ -253,11 +310,20 @@ spec:
                 description: Topics that are being copied.
                 format: int64
                 type: integer
+              state:
+                description: "The last state that the server reported, such as copying or writable; absent: it does not have the mirror yet."
+                nullable: true
+                type: string
             type: object
         required:
         - spec
         title: Mirror
         type: object
+        x-kubernetes-validations:
+        - message: set either spec.kafka or spec.geminga
+          rule: has(self.spec.kafka) != has(self.spec.geminga)
+        - message: the kind of source cannot be changed
+          rule: has(self.spec.kafka) == has(oldSelf.spec.kafka)
     served: true
     storage: true
     subresources:
