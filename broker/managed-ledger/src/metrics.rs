@@ -34,7 +34,7 @@ geminga_runtime::metrics! {
         pub cache_hits: Counter = "geminga_managed_ledger_cache_hits", "Batches read at the tail, from memory";
         pub cache_misses: Counter = "geminga_managed_ledger_cache_misses", "Batches read behind the tail";
         pub catch_up_hits: Counter = "geminga_managed_ledger_catch_up_hits", "Batches behind the tail that a reader found in memory";
-        pub catch_up_paced: Counter<f64, AtomicU64> = "geminga_managed_ledger_catch_up_paced" in Seconds,
+        pub catch_up_throttled: Counter<f64, AtomicU64> = "geminga_managed_ledger_catch_up_throttled" in Seconds,
             "Time that readers behind the tail waited in favor of publishers"; // RD8
         pub catch_up_misses: Counter = "geminga_managed_ledger_catch_up_misses",
             "Batches behind the tail that were read from bookies or cold storage";

@@ -68,7 +68,7 @@ pub(crate) struct View {
     segment: SegmentId,
     /// Identifies this view in the caches.
     number: u64,
-    pub(crate) is_unpaced: AtomicBool,
+    pub(crate) is_unthrottled: AtomicBool,
     tail: Tail,
     list: Mutex<Arc<List>>,
     /// That of the list, without its lock.
@@ -101,7 +101,7 @@ impl View {
             role: list.role.clone(),
             list: Mutex::new(Arc::new(list)),
             floor: AtomicU64::new(0),
-            is_unpaced: AtomicBool::new(false),
+            is_unthrottled: AtomicBool::new(false),
             open: Mutex::default(),
             closed: Mutex::default(),
             index: Mutex::default(),

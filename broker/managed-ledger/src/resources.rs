@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::sweeper::Sweeper;
 use crate::{
-    cache::{CatchUpCache, Pace, TailCache},
+    cache::{CatchUpCache, TailCache, Throttle},
     cold::{ColdReader, ColdStorage, Lru},
     config::ManagedLedgerConfig,
     group_commit::GroupCommit,
@@ -84,7 +84,7 @@ pub(crate) struct Resources {
     pub(crate) owners_of_names: Owners,
     pub(crate) tails: Arc<TailCache>,
     pub(crate) catch_up: Arc<CatchUpCache>,
-    pub(crate) pace: Pace,
+    pub(crate) throttle: Throttle,
     /// The number of views of segments so far.
     pub(crate) views: AtomicU64,
     /// The memory budget for uploads.
@@ -129,7 +129,7 @@ impl Resources {
             owners_of_names: Owners::default(),
             tails: Arc::new(TailCache::new(config.cache_bytes, config.segment_cache_bytes)),
             catch_up: Arc::new(CatchUpCache::new(config.catch_up_cache_bytes)),
-            pace: Pace::new(config.catch_up_bytes_per_second_min),
+            throttle: Throttle::new(config.catch_up_bytes_per_second_min),
             views: AtomicU64::new(0),
             offload_bytes: ByteBudget::new(offload_bytes),
             chapters: Lru::new(CHAPTERS_BYTES),

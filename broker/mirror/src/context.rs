@@ -1,4 +1,4 @@
-//! What a mirror of any kind starts from: the broker, and its credentials.
+//! The context of a mirror of any kind: the broker, and its credentials.
 
 use std::{future::pending, sync::Arc};
 

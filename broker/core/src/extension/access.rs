@@ -71,9 +71,9 @@ fn page_of(all: &[Item], version: Bytes, next: &[u8]) -> Result<CatalogPage, Ref
     };
     let mut bytes = 0;
     let fits = |item: &&Item| {
-        let has_room = bytes < PAGE_BYTES;
+        let has_space = bytes < PAGE_BYTES;
         bytes += item.encoded_len();
-        has_room
+        has_space
     };
     let items: Vec<Item> = all.iter().skip(from).take_while(fits).cloned().collect();
     let (end, mut page) =

@@ -48,7 +48,7 @@ pub(crate) async fn read_here(
 ) -> Result<SchemaEntries, Refusal> {
     check_is_log(segment)?;
     let (ledger, provisional) = (segment.ledger(), !context.lease_status.confirmed());
-    ledger.exempt_from_pace();
+    ledger.exempt_from_throttle();
     let (mut first, cuts) = (from, list::cuts(ledger.role()).copied().collect());
     loop {
         let log_end = ledger.next_offset().0;

@@ -106,7 +106,7 @@ pub(crate) struct ReadNote {
     pub(crate) end: Offset,
     pub(crate) source: Source,
     pub(crate) has_waited: bool,
-    /// See [`super::Pace::burst_bytes`].
+    /// See [`super::Throttle::burst_bytes`].
     pub(crate) burst_bytes: Option<u64>,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct Noted {
     /// Present if the reader's window has free space, and no read ahead is running.
     pub(crate) ahead: Option<ReadAhead>,
     /// The bytes that wait for their turn (RD8). A first, repeated or last read has none.
-    pub(crate) paced_bytes: u64,
+    pub(crate) throttled_bytes: u64,
 }
 
 impl CatchUpCache {
@@ -208,7 +208,7 @@ impl CatchUpCache {
             return Noted::default();
         };
         let (windows, now) = (self.sum(|shard| &shard.windows), Instant::now());
-        let mut paced_bytes = 0;
+        let mut throttled_bytes = 0;
         let ahead = self.shard(log.segment).change(|contents| {
             let reader = contents.take_reader(log, from..next);
             let (position, mut progress) = reader.unwrap_or((next, Default::default()));
@@ -218,7 +218,7 @@ impl CatchUpCache {
             let batch_bytes = of_run.unwrap_or(average);
             let step = Step { source, batch_bytes, bytes, new_bytes, has_waited, burst_bytes };
             if progress.gains(next.0.saturating_sub(position.0), read.quota.end) && next < end {
-                paced_bytes = new_bytes;
+                throttled_bytes = new_bytes;
             }
             let windows = (windows + u64::from(!progress.wants_window)).max(1);
             let window = progress.advance(step, self.windows_bytes_max() / windows);
@@ -229,7 +229,7 @@ impl CatchUpCache {
             let (at, free) = contents.mark(log, position.min(from)..reached, window_bytes, now)?;
             self.fill(contents, (log, at), window.filter(|_| at < end)?, free)
         });
-        Noted { ahead, paced_bytes }
+        Noted { ahead, throttled_bytes }
     }
 
     /// Gives the free part of a window to the read ahead at the key, which it begins if there is none.

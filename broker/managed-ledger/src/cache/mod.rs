@@ -2,8 +2,8 @@
 //! Each cache has one bound for the whole broker, so readers of old messages evict nothing at the tail.
 
 mod catch_up;
-mod pace;
 mod tail;
+mod throttle;
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use geminga_proto::ids::Offset;
 
 pub(crate) use self::{
     catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
-    pace::Pace,
     tail::{Tail, TailCache},
+    throttle::Throttle,
 };
 use crate::types::StoredBatch;
 

@@ -119,24 +119,24 @@ impl View {
             has_fetched = true;
         }
         metrics.cache_misses.inc_by(read.batches.len() as u64);
-        let (pace, now) = (
-            (!self.is_unpaced.load(Ordering::Relaxed)).then_some(&self.resources.pace),
-            Instant::now(),
-        );
+        let throttle =
+            (!self.is_unthrottled.load(Ordering::Relaxed)).then_some(&self.resources.throttle);
+        let now = Instant::now();
         let note = ReadNote {
             from,
             end: self.uncached_until(compacted.is_some(), from, end),
             source: self.source(compacted, read.quota.next),
             has_waited: has_fetched || waits > 0,
-            burst_bytes: pace.and_then(|pace| pace.burst_bytes(now)),
+            burst_bytes: throttle.and_then(|throttle| throttle.burst_bytes(now)),
         };
         let noted = cache.note_read(log, read, note);
         if let Some(ahead) = noted.ahead {
             self.read_ahead(compacted.cloned(), ahead, end);
         }
         // The read is already noted, so if it is dropped here, its repetition does not wait again.
-        if let Some(wait) = pace.and_then(|pace| pace.take(noted.paced_bytes, now)) {
-            metrics.catch_up_paced.inc_by(wait.as_secs_f64());
+        if let Some(wait) = throttle.and_then(|throttle| throttle.take(noted.throttled_bytes, now))
+        {
+            metrics.catch_up_throttled.inc_by(wait.as_secs_f64());
             sleep(wait).await;
         }
         if compacted.is_none() {

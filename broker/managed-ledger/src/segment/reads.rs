@@ -249,8 +249,8 @@ impl ManagedLedger {
     }
 
     /// For a log whose readers hold publishes up: until it closes, they never wait for their turn (RD8).
-    pub fn exempt_from_pace(&self) {
-        self.shared.view.is_unpaced.store(true, Relaxed);
+    pub fn exempt_from_throttle(&self) {
+        self.shared.view.is_unthrottled.store(true, Relaxed);
     }
 
     /// As [`Self::read`], each batch in the format of its producer.

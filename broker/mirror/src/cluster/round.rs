@@ -50,7 +50,7 @@ const PROBLEMS_MAX: usize = 50;
 
 type Ends = BTreeMap<SegmentId, u64>;
 
-/// What this broker's rounds have stored. It only saves work, and holds while no other round and no other phase comes between.
+/// The state that this broker's rounds have stored. It only saves work, and holds while no other round and no other phase comes between.
 #[derive(Default)]
 struct Known {
     number: u64,

@@ -103,7 +103,7 @@ async fn read(
     batches_max: usize,
     accepts_loss: bool,
 ) -> Result<Read, Refusal> {
-    ledger.exempt_from_pace();
+    ledger.exempt_from_throttle();
     let (why, next) = match ledger.read_as_stored(Offset(at), READ_BYTES, batches_max).await {
         Ok(stored) => {
             let in_order = stored.iter().zip(at..).take_while(|(one, at)| one.base_offset.0 == *at);

@@ -12,7 +12,7 @@ const SHORT_DISTANCE_PART: u64 = 16;
 const BOOKIE_REQUEST_BYTES: u64 = 2 << 20;
 const OBJECT_REQUEST_BYTES: u64 = 8 << 20;
 /// Beside publishers, a window grows by this part of a read that waited.
-const PACED_GROWTH_PART: u64 = 4;
+const THROTTLED_GROWTH_PART: u64 = 4;
 /// The largest window, in full requests.
 const REQUESTS_MAX: u64 = 16;
 
@@ -86,7 +86,9 @@ impl Progress {
         };
         // Beside publishers, a window that doubled would fill the very queue in which the reader has waited.
         let (request, growth) = match step.burst_bytes.filter(|_| step.source == Source::Bookies) {
-            Some(burst) => (request.min(burst.max(step.bytes)), step.new_bytes / PACED_GROWTH_PART),
+            Some(burst) => {
+                (request.min(burst.max(step.bytes)), step.new_bytes / THROTTLED_GROWTH_PART)
+            }
             None => (request, self.window_bytes),
         };
         let batch = step.batch_bytes;

@@ -140,7 +140,11 @@ impl Publishing {
         metrics.appends.inc();
         let took = self.lane.now() - batch.taken_at;
         metrics.append_duration.observe(took);
-        self.shared.resources.pace.note_publish(batch.payload.len() as u64, took, self.lane.now());
+        self.shared.resources.throttle.note_publish(
+            batch.payload.len() as u64,
+            took,
+            self.lane.now(),
+        );
         let publish_time_ms = Some(batch.header.publish_time_ms);
         let stored =
             StoredBatch { base_offset: base, header: batch.header, payload: batch.payload };

@@ -390,13 +390,13 @@ impl User {
                 Err(_) => self.client.pause(1_000).await,
             }
         };
-        while !link.observer.checks().is_processed(message) && self.has_patience() {
+        while !link.observer.checks().is_processed(message) && self.keeps_waiting() {
             self.client.pause(200).await;
         }
     }
 
     /// With faults, the answer that it waits for may be lost.
-    fn has_patience(&self) -> bool {
+    fn keeps_waiting(&self) -> bool {
         !self.client.misbehaves(0.05)
     }
 

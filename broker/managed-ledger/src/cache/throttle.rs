@@ -37,9 +37,9 @@ const BURST_BYTES_MIN: u64 = 512 << 10;
 /// The resolution of timers. Shorter delays are ignored.
 const TICK: Duration = Duration::from_millis(1);
 
-/// The pace of one broker. Publishes take its lock once in a round, and readers only while there are publishes.
+/// The throttle of one broker. Publishes take its lock once in a round, and readers only while there are publishes.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     origin: Instant,
     /// In microseconds since the origin.
     round_ends: AtomicU64,
@@ -74,7 +74,7 @@ struct Round {
     has_held: bool,
 }
 
-impl Pace {
+impl Throttle {
     pub(crate) fn new(rate_min: u64) -> Self {
         let (origin, rate_min) = (Instant::now(), rate_min.max(READ_RATE_MIN));
         let state = Mutex::new(State { rate: rate_min, rate_min, ..State::default() });

@@ -145,16 +145,16 @@ async fn a_drain_at_most_doubles_the_p99_of_publishers_and_has_full_speed_withou
         assert!(beside <= 2 * alone && percent >= 40);
 
         pass(0.2).await;
-        let paced = scene.node.metrics.catch_up_paced.get();
+        let throttled = scene.node.metrics.catch_up_throttled.get();
         let ((), percent) = scene.drain_during(pass(3.0)).await;
         assert!(percent >= 85, "{percent} %");
-        assert!(paced > 0.0 && scene.node.metrics.catch_up_paced.get() <= paced);
+        assert!(throttled > 0.0 && scene.node.metrics.catch_up_throttled.get() <= throttled);
     };
     scene.run(test).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pace_follows_publishes_that_get_slower_and_faster_for_another_reason() {
+async fn the_throttle_follows_publishes_that_get_slower_and_faster_for_another_reason() {
     let scene = Scene::new().await;
     let test = async {
         let alone = publish(&scene.live, 4).await;
@@ -251,10 +251,10 @@ async fn an_application_that_publishes_what_it_reads_does_not_hold_itself_back()
 #[tokio::test(start_paused = true)]
 async fn the_readers_of_an_exempt_log_never_wait() {
     let scene = Scene::new().await;
-    scene.backlogs.iter().for_each(ManagedLedger::exempt_from_pace);
+    scene.backlogs.iter().for_each(ManagedLedger::exempt_from_throttle);
     let test = async {
         let (_, percent) = scene.drain_during(publish(&scene.live, 2)).await;
-        assert!(percent > 0 && scene.node.metrics.catch_up_paced.get() <= 0.0);
+        assert!(percent > 0 && scene.node.metrics.catch_up_throttled.get() <= 0.0);
     };
     scene.run(test).await;
 }
