@@ -56,7 +56,7 @@ async fn publishers_beside_a_backlog() {
     for name in &names {
         publish(&client.producer(name.as_str()).build().await.expect("opened"), 1).await; // loads the topic
     }
-    publish(&live, 1).await; // reconnects before the drain is timed
+    publish_during("the 10 s before the drain", &live, sleep(Duration::from_secs(10))).await;
     let begun = Instant::now();
     // The consumers stand for another application, so they share no thread with the publisher.
     let other = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("built");

@@ -25,8 +25,8 @@ const ROUNDS_MAX: usize = 32;
 const ROUNDS_MIN: usize = 16;
 /// The usual time may fall unnoticed, so it is measured again after this many rounds above the lowest rate.
 const STALE_ROUNDS: u32 = 600;
-/// The share of rounds that readers may make slow.
-const SLOW_SHARE: f64 = 0.15;
+/// The share of rounds that readers may make slow. Such a round delays several publishes, which count for the p99.
+const SLOW_SHARE: f64 = 0.05;
 /// The sum of the rate's relative steps up and down.
 const STEP: f64 = 0.3;
 /// A read waits no longer than it would take at this rate, so small reads do not queue behind large ones.

@@ -140,7 +140,7 @@ async fn a_drain_at_most_doubles_the_p99_of_publishers_and_has_full_speed_withou
     let scene = Scene::new().await;
     let test = async {
         let alone = publish(&scene.live, 3).await;
-        let (beside, percent) = scene.drain_during(publish(&scene.live, 15)).await;
+        let (beside, percent) = scene.drain_during(publish(&scene.live, 40)).await;
         println!("p99 {alone:?} alone, and {beside:?} at {percent} %");
         assert!(beside <= 2 * alone && percent >= 40);
 
@@ -159,7 +159,7 @@ async fn the_throttle_follows_publishes_that_get_slower_and_faster_for_another_r
     let test = async {
         let alone = publish(&scene.live, 4).await;
         scene.sync_ms.set(30);
-        let (_, percent) = scene.drain_during(publish(&scene.live, 15)).await;
+        let (_, percent) = scene.drain_during(publish(&scene.live, 40)).await;
         assert!(percent >= 50, "{percent} %");
 
         scene.sync_ms.set(3);
