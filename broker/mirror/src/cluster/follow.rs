@@ -19,6 +19,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
+    link::ABSENT,
     mirror::{History, Mirror, diverged},
     not_ready, segment_id, status,
 };
@@ -124,7 +125,7 @@ struct Lane {
     registries: BTreeMap<u64, u64>,
     /// The size of the last answer.
     bytes: u64,
-    /// The last error in the log.
+    /// The last error in the log. The leader logs an absent source.
     logged: String,
 }
 
@@ -188,7 +189,7 @@ impl Lane {
         mirror.metrics.count_error(&mirror.name);
         if error.fact(DIVERGED).is_some() {
             drop(mirror.diverge(self.history.phases, &error.message).await);
-        } else if self.logged != error.message {
+        } else if error.fact(ABSENT).is_none() && self.logged != error.message {
             let segment = id.map(|id| mirror.in_words(id));
             tracing::warn!(mirror = mirror.name, segment, %error, "copying was interrupted");
             self.logged.clone_from(&error.message);
