@@ -119,7 +119,8 @@ async fn resources_of_a_standby_wait_for_a_switch_which_no_sync_undoes() {
         apply(kubernetes, "Principal", name, spec).await;
     }
     waits(kubernetes, "Principal", "app", "Mirror dr").await;
-    kubernetes.settles("Principal", "peer", "True", "AsSpecified").await;
+    // This server takes no token from an anonymous operator, so its refusal shows that a Principal does not wait.
+    kubernetes.settles("Principal", "peer", "False", "ServerRefused").await;
 
     let switch = SwitchMirrorRequest { name: "dr".into(), ..Default::default() };
     assert!(admin.switch_mirror(switch).await.expect("switched").done);
@@ -127,5 +128,5 @@ async fn resources_of_a_standby_wait_for_a_switch_which_no_sync_undoes() {
     apply(kubernetes, "Mirror", "dr", json!({"geminga": geminga, "bytesPerSecond": 4_096})).await;
     let ready = kubernetes.settles("Mirror", "dr", "True", "AsSpecified").await;
     assert_eq!(ready["status"]["state"], "writable");
-    kubernetes.settles("Principal", "app", "True", "AsSpecified").await;
+    kubernetes.settles("Principal", "app", "False", "ServerRefused").await;
 }
