@@ -1,12 +1,13 @@
 //! The order of a round's steps, and its limits (SB3, SB5).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use geminga_proto::{
     admin::v1::{self as pb, MirrorState},
     reason::Reason,
     v1::{BeginTransactionRequest, OpenConsume, Policies, ReadFrom, read_from},
 };
+use tokio::time::Instant;
 
 use super::{
     NAMESPACE, Regions, TOPIC, caught_up, creation, describe, force, mirrors,
