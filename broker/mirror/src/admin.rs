@@ -356,8 +356,8 @@ impl MirrorsAdmin {
             .then(store::change(key, Some(Part::Definition(definition.clone()))));
         // No switch has begun since the deletion was checked.
         if let Some(known) = known.filter(|_| definition.deleting) {
-            let course = keys::mirror_part(name, store::COURSE);
-            txn = txn.when(store::unchanged(course, known.course_revision));
+            let control = keys::mirror_part(name, store::CONTROL);
+            txn = txn.when(store::unchanged(control, known.control_revision));
         }
         // An earlier attempt of this write may cause a conflict (MD3).
         self.access().commit(&txn).await?;
@@ -406,11 +406,11 @@ impl MirrorsAdmin {
                 mirror.theirs().await?;
             }
             // New settings are the answer to missed offsets, so the alert ends until more are missed.
-            if definition.spec != stored.definition.spec && !stored.course.missed.is_empty() {
+            if definition.spec != stored.definition.spec && !stored.control.missed.is_empty() {
                 let snapshot = mirror.snapshot().await?;
-                let mut course = snapshot.stored.course.clone();
-                course.missed.clear();
-                if !mirror.steer(&snapshot, course, None).await? {
+                let mut control = snapshot.stored.control.clone();
+                control.missed.clear();
+                if !mirror.store_control(&snapshot, control, None).await? {
                     return Err(store::conflict());
                 }
             }

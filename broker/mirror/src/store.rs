@@ -15,7 +15,7 @@ use geminga_proto::{
     reason::Reason,
     storage::v1::{
         MirrorCourse, MirrorDefinition, MirrorFailure, MirrorRound, MirrorValue, MirroredAcl,
-        MirroredTopic, mirror_value::Part,
+        MirroredTopic, mirror_course::Wish, mirror_value::Part,
     },
 };
 use geminga_runtime::boxed;
@@ -23,7 +23,7 @@ use prost::Message;
 
 const FORMAT: u32 = 1;
 pub(crate) const DEFINITION: &str = "definition";
-pub(crate) const COURSE: &str = "course";
+pub(crate) const CONTROL: &str = "course";
 pub(crate) const FAILURE: &str = "failure";
 /// These precede a name.
 pub(crate) const TOPIC: &str = "topic.";
@@ -33,6 +33,11 @@ pub(crate) const ACL: &str = "acl.";
 /// Kafka cannot be fenced, so the source of a promoted topic is watched for so long.
 const WATCHED_MS: u64 = 86_400_000;
 
+/// The control record of a mirror between clusters: its operation, and its knowledge of the other cluster.
+pub(crate) type Control = MirrorCourse;
+/// The step of a switch, a forced promotion or a fail-back that the leader is to carry out.
+pub(crate) type Operation = Wish;
+
 /// All keys of a mirror.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredMirror {
@@ -41,8 +46,8 @@ pub(crate) struct StoredMirror {
     pub revision: Revision,
     pub round: MirrorRound,
     pub round_revision: Option<Revision>,
-    pub course: MirrorCourse,
-    pub course_revision: Option<Revision>,
+    pub control: Control,
+    pub control_revision: Option<Revision>,
     pub failure: MirrorFailure,
     pub topics: BTreeMap<String, MirroredTopic>,
     /// The time of each group's release.
@@ -106,8 +111,8 @@ fn put(all: &mut StoredMirrors, item: &KeyValue) {
         Some(Part::Round(round)) => {
             (stored.round, stored.round_revision) = (round, Some(item.mod_revision))
         }
-        Some(Part::Course(course)) => {
-            (stored.course, stored.course_revision) = (course, Some(item.mod_revision))
+        Some(Part::Course(control)) => {
+            (stored.control, stored.control_revision) = (control, Some(item.mod_revision))
         }
         Some(Part::Failure(failure)) => stored.failure = failure,
         Some(Part::Topic(topic)) => stored.topics.extend([(topic.name.clone(), topic)]),

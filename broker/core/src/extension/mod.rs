@@ -42,6 +42,7 @@ pub use crate::{
     catalog::{CopyFence, Imported, Pairings, topics_of_catalog},
     errors::newer,
     hooks::{Extension, Letter, Letters, RoutedLetter, Routes},
+    standby::{segment_id, states::wanted_state},
     store_watch::{Seen, follow, read_all},
     subscription::{
         Forwarder, MessageKind, QueueWriter, Verdict,

@@ -7,7 +7,6 @@ use geminga_metadata::{
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    MIRRORS_SINCE,
     ids::{SegmentId, TopicId},
     internal::v1::{CatalogPage, CatalogRequest, catalog_page::Item},
     names::NamespaceName,
@@ -69,8 +68,7 @@ impl CoreAccess {
     ) -> Call<'a, Option<Vec<Pairing>>> {
         Box::pin(async move {
             let (shared, catalog) = (&self.0.shared, &self.0.shared.catalog);
-            let words = "mirrors are not available until every node is upgraded";
-            shared.feature_level.check(MIRRORS_SINCE, words, catalog.store()).await?;
+            self.check_mirrors_available().await?;
             if is_target {
                 for name in names {
                     catalog.create_tenant(name.tenant()).await?;

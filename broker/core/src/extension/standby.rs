@@ -50,6 +50,12 @@ pub enum GroupCopy {
 }
 
 impl CoreAccess {
+    pub(super) async fn check_mirrors_available(&self) -> Result<(), Refusal> {
+        let shared = &self.0.shared;
+        let words = "mirrors are not available until every node is upgraded";
+        shared.feature_level.check(MIRRORS_SINCE, words, shared.catalog.store()).await
+    }
+
     /// Whether this broker owns the segment, or is to claim it. A hint.
     #[must_use]
     pub fn is_placed_here(&self, id: SegmentId) -> bool {
@@ -87,8 +93,7 @@ impl CoreAccess {
         standby: Standby,
     ) -> Result<Topic, Refusal> {
         let shared = &self.0.shared;
-        let words = "mirrors are not available until every node is upgraded";
-        shared.feature_level.check(MIRRORS_SINCE, words, shared.catalog.store()).await?;
+        self.check_mirrors_available().await?;
         lifecycle::check_segments(shared, segments)?;
         let wanted = Some(Arc::new(standby.clone()));
         let mut topic = match shared.catalog.find_topic(name).await?.filter(|it| !it.deleting) {

@@ -86,8 +86,7 @@ impl Registry {
                 return Turn::Served(Arc::clone(segment));
             }
             Some(Slot { state: State::Loading(sender), .. }) => {
-                sender.send_modify(|_| {});
-                return Turn::Wait(sender.subscribe());
+                return Turn::Wait(Self::request_load(sender));
             }
             Some(Slot { state: State::Resting { until, refusal }, failures }) => {
                 let left = until.saturating_duration_since(Instant::now());
@@ -100,6 +99,12 @@ impl Registry {
         let (sender, receiver) = watch::channel(None);
         slots.insert(id, Slot { state: State::Loading(sender), failures });
         Turn::Load(receiver)
+    }
+
+    /// Notifies the earlier receivers that a caller waits for this load, and returns the caller's receiver.
+    fn request_load(sender: &watch::Sender<LoadResult>) -> watch::Receiver<LoadResult> {
+        sender.send_modify(|_| {});
+        sender.subscribe()
     }
 
     pub(super) fn loaded_with(&self, id: SegmentId, result: Result<Arc<Segment>, Refusal>) {
@@ -271,10 +276,7 @@ impl Registry {
     ) -> Vec<watch::Receiver<LoadResult>> {
         let slots = self.slots.read();
         let loading = slots.iter().filter_map(|(id, slot)| match &slot.state {
-            State::Loading(sender) if which(*id) => {
-                sender.send_modify(|_| {});
-                Some(sender.subscribe())
-            }
+            State::Loading(sender) if which(*id) => Some(Self::request_load(sender)),
             _ => None,
         });
         loading.collect()

@@ -21,7 +21,9 @@ use geminga_runtime::boxed;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::{REPLY_BYTES_MAX, deleted, id_of, observe, place_of, read_heads, states::wanted};
+use super::{
+    REPLY_BYTES_MAX, deleted, observe, place_of, read_heads, segment_id, states::wanted_state,
+};
 use crate::{
     context::{Context, SharedContext},
     errors::{Refusal, loading},
@@ -204,7 +206,7 @@ async fn due_positions(
         }
     }
     for some in unknown.chunks(TXN_OPS_MAX) {
-        let lists: Vec<_> = some.iter().map(segment_of).map(wanted).collect();
+        let lists: Vec<_> = some.iter().map(segment_of).map(wanted_state).collect();
         // After an error the loads report the cause.
         let closed =
             ownership.managed().export_closed(&lists, false, usize::MAX).await.unwrap_or_default();
@@ -282,7 +284,7 @@ async fn registry_end(
 }
 
 fn segment_of(position: &FollowPosition) -> SegmentId {
-    id_of(position.topic, position.segment)
+    segment_id(position.topic, position.segment)
 }
 
 fn wait_of(request: &FollowRequest) -> Duration {

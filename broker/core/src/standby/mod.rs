@@ -53,7 +53,9 @@ async fn read_heads(context: &Context, ids: &[SegmentId]) -> Result<Vec<Option<H
     Ok(heads)
 }
 
-fn id_of(topic: u64, segment: u32) -> SegmentId {
+/// From the numbers in a request or a reply.
+#[must_use]
+pub fn segment_id(topic: u64, segment: u32) -> SegmentId {
     SegmentId { topic: TopicId(topic), segment }
 }
 

@@ -16,7 +16,7 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{REPLY_BYTES_MAX, align, check_exists, id_of, observe, place_of, read_heads};
+use super::{REPLY_BYTES_MAX, align, check_exists, observe, place_of, read_heads, segment_id};
 use crate::{
     context::{Context, SharedContext},
     errors::{Refusal, loading},
@@ -59,7 +59,10 @@ pub(crate) async fn read(
                 && !state.is_deleted
                 && lacks_term(&state.role.clone().unwrap_or_default(), pairing)
             {
-                uncut.push(Ok((id_of(state.topic, state.segment), Align { phase: pairing.phase })));
+                uncut.push(Ok((
+                    segment_id(state.topic, state.segment),
+                    Align { phase: pairing.phase },
+                )));
             }
         }
         if !uncut.is_empty() {
@@ -69,7 +72,7 @@ pub(crate) async fn read(
         let is_partial = found.len() < wanted.len();
         for (state, place) in found.into_iter().zip(places) {
             bytes_left = bytes_left.saturating_sub(state.cursors.len());
-            let id = id_of(state.topic, state.segment);
+            let id = segment_id(state.topic, state.segment);
             states.push(if place.is_some() { state } else { of_deleted(id) });
         }
         if is_partial || bytes_left == 0 {
@@ -85,14 +88,16 @@ pub(crate) async fn ends(context: &SharedContext, ids: &[SegmentId]) -> Result<V
     let mut ends = Vec::with_capacity(ids.len());
     while ends.len() < ids.len() {
         let some: Vec<Wanted> =
-            ids[ends.len()..].iter().copied().take(TXN_OPS_MAX).map(wanted).collect();
+            ids[ends.len()..].iter().copied().take(TXN_OPS_MAX).map(wanted_state).collect();
         let found = read_some(context, &some, None).await?;
         ends.extend(found.iter().map(|state| state.end));
     }
     Ok(ends)
 }
 
-pub(super) fn wanted(id: SegmentId) -> Wanted {
+/// Asks for the state of a segment, of which the caller has no version.
+#[must_use]
+pub fn wanted_state(id: SegmentId) -> Wanted {
     Wanted { topic: id.topic.0, segment: id.segment, version: Bytes::new() }
 }
 
@@ -116,7 +121,7 @@ async fn read_some(
         (cursor_bytes_max.is_some(), cursor_bytes_max.unwrap_or(usize::MAX));
     let closed = context.ownership.managed().export_closed(wanted, with_cursors, bytes_max).await;
     let closed = closed.map_err(|error| of_state(&error))?;
-    let ids: Vec<SegmentId> = wanted.iter().map(|one| id_of(one.topic, one.segment)).collect();
+    let ids: Vec<SegmentId> = wanted.iter().map(|one| segment_id(one.topic, one.segment)).collect();
     let open: Vec<usize> = (0..closed.len()).filter(|at| closed[*at].is_none()).collect();
     let open_ids: Vec<SegmentId> = open.iter().map(|at| ids[*at]).collect();
     let (heads, mut calls) = (read_heads(context, &open_ids).await?, Vec::new());
@@ -208,7 +213,7 @@ pub(crate) async fn store(
                 part_at: at as u64,
                 bytes: state.cursors.len() as u64,
             };
-            calls.push(Ok((id_of(state.topic, state.segment), call)));
+            calls.push(Ok((segment_id(state.topic, state.segment), call)));
         }
         for reply in relay::ask_all::<StoreState>(context, calls, within).await {
             reply?;

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use geminga_core::Refusal;
+use geminga_core::{Refusal, extension::segment_id};
 use geminga_metadata::{Compare, Txn, keys};
 use geminga_proto::{
     ids::{Offset, SegmentId},
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::{
     link::ABSENT,
     mirror::{History, Mirror, diverged},
-    not_ready, segment_id, status,
+    not_ready, status,
 };
 use crate::{DIVERGED, context::Changes, store, throttle::Throttle};
 
@@ -411,10 +411,14 @@ async fn note_missed(
         offsets,
         "the source has deleted offsets before they were copied"
     );
-    let mut course = snapshot.stored.course.clone();
-    if course.missed.len() >= MISSED_MAX || course.missed.iter().any(|one| one.topic == topic) {
+    let mut control = snapshot.stored.control.clone();
+    if control.missed.len() >= MISSED_MAX || control.missed.iter().any(|one| one.topic == topic) {
         return Ok(());
     }
-    course.missed.push(Missed { topic, name, offsets });
-    if mirror.steer(&snapshot, course, None).await? { Ok(()) } else { Err(store::conflict()) }
+    control.missed.push(Missed { topic, name, offsets });
+    if mirror.store_control(&snapshot, control, None).await? {
+        Ok(())
+    } else {
+        Err(store::conflict())
+    }
 }

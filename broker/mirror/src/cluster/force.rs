@@ -6,7 +6,7 @@ use futures::future::join;
 use geminga_core::Refusal;
 use geminga_proto::{
     admin::v1::{PromoteMirrorRequest, PromoteMirrorResponse, PromotedTopic},
-    storage::v1::{MirrorCourse, Pairing, mirror_course::Wish, pairing::Term},
+    storage::v1::{Pairing, pairing::Term},
 };
 use geminga_runtime::boxed;
 use tokio::time::timeout;
@@ -18,7 +18,10 @@ use super::{
     serve::align,
     status,
 };
-use crate::{in_words, store};
+use crate::{
+    in_words,
+    store::{self, Control, Operation},
+};
 
 const ALIGN_TIME: Duration = Duration::from_secs(10);
 const OBSTACLE: &str = "a promotion leaves uncopied messages at the source: switch if the source works, or else promote by force";
@@ -41,10 +44,10 @@ pub(crate) async fn promote(
     }
     for _ in 0..ATTEMPTS {
         let snapshot = mirror.snapshot().await?;
-        let (pairing, course) = (&snapshot.pairing, &snapshot.stored.course);
+        let (pairing, control) = (&snapshot.pairing, &snapshot.stored.control);
         if !pairing.is_standby {
             // A repeated call gets the report again.
-            let is_forced = course.ballot == pairing.ballot && course.turned_at_ms == 0;
+            let is_forced = control.ballot == pairing.ballot && control.turned_at_ms == 0;
             return match pairing.terms.last().filter(|_| is_forced) {
                 Some(term) => report(mirror, &snapshot, Some(*term)).await,
                 None => Err(not_ready("this cluster is writable already: promote the standby")),
@@ -79,15 +82,15 @@ async fn add_term(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refusal> {
         (pairing.ballot, pairing.is_standby, pairing.needs_fail_back) = (ballot, false, false);
         Ok(())
     };
-    let course = MirrorCourse {
+    let control = Control {
         turned_at_ms: 0,
         pause_ms: 0,
         source_generation: None,
         diverged: String::new(),
-        ..snapshot.wishing(Wish::Depose, ballot)
+        ..snapshot.control_for(Operation::Depose, ballot)
     };
     tracing::warn!(mirror = mirror.name, ballot, "promoting this cluster by force");
-    mirror.steer(snapshot, course, Some(&edit)).await.map(drop)
+    mirror.store_control(snapshot, control, Some(&edit)).await.map(drop)
 }
 
 #[boxed]

@@ -1,9 +1,8 @@
-//! One broker carries out a mirror's wish, or copies in rounds. Each step starts from the store, so any broker can take the next one.
+//! One broker carries out a mirror's operation, or copies in rounds. Each step starts from the store, so any broker can take the next one.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
 use geminga_core::Refusal;
-use geminga_proto::storage::v1::{MirrorCourse, mirror_course::Wish};
 use geminga_runtime::{
     backoff::Backoff,
     boxed,
@@ -19,7 +18,10 @@ use super::{
     switch,
     users::Users,
 };
-use crate::{DIVERGED, store};
+use crate::{
+    DIVERGED,
+    store::{self, Control, Operation},
+};
 
 const LEAD_CHECK_EVERY: Duration = Duration::from_millis(250);
 
@@ -45,11 +47,11 @@ async fn until_leading_is(mirror: &Mirror, wanted: bool) {
     }
 }
 
-/// Resolves when the `course` is a later one than was read.
-async fn until_steered(mirror: &Mirror, snapshot: &Snapshot) {
-    let (mut changes, read) = (mirror.cache.subscribe(), snapshot.stored.course_revision);
+/// Resolves when the control record is a later one than was read.
+async fn until_control_changes(mirror: &Mirror, snapshot: &Snapshot) {
+    let (mut changes, read) = (mirror.cache.subscribe(), snapshot.stored.control_revision);
     let cached =
-        || mirror.cache.borrow().get(&mirror.name).and_then(|stored| stored.course_revision);
+        || mirror.cache.borrow().get(&mirror.name).and_then(|stored| stored.control_revision);
     while cached() <= read {
         if changes.changed().await.is_err() {
             pending::<()>().await;
@@ -85,12 +87,12 @@ async fn lead(leader: &mut Leader) {
             }
         };
         // A cancel or a promotion does not wait for a round that is stuck.
-        let is_steered = tokio::select! {
+        let has_changed = tokio::select! {
             biased;
             () = step_and_pause => false,
-            () = until_steered(&mirror, &snapshot) => true,
+            () = until_control_changes(&mirror, &snapshot) => true,
         };
-        if is_steered {
+        if has_changed {
             pauses.reset();
         }
     }
@@ -99,12 +101,12 @@ async fn lead(leader: &mut Leader) {
 /// Returns whether there is nothing to do before the next round.
 #[boxed]
 async fn reported_step(leader: &mut Leader) -> bool {
-    let (mirror, wish) = (Arc::clone(&leader.mirror), leader.snapshot.wish());
-    let name = match wish {
-        Wish::Unspecified => "mirror round",
-        Wish::Switch | Wish::Cancel | Wish::Align => "mirror switch",
-        Wish::Depose => "mirror promotion",
-        Wish::FailBack => "mirror fail-back",
+    let (mirror, operation) = (Arc::clone(&leader.mirror), leader.snapshot.operation());
+    let name = match operation {
+        Operation::Unspecified => "mirror round",
+        Operation::Switch | Operation::Cancel | Operation::Align => "mirror switch",
+        Operation::Depose => "mirror promotion",
+        Operation::FailBack => "mirror fail-back",
     };
     let trace = TraceContext::root(mirror.access.handle().random(), true);
     let mut span = MessageSpan::below(&trace, name, SpanKind::Client, "process");
@@ -112,7 +114,7 @@ async fn reported_step(leader: &mut Leader) -> bool {
         span.set("geminga.mirror.name", mirror.name.clone());
     }
     let logged = leader.report.error.clone();
-    leader.report.ballot = leader.snapshot.stored.course.ballot;
+    leader.report.ballot = leader.snapshot.stored.control.ballot;
     leader.report.waiting_for.clear();
     match step(leader).await {
         Ok(()) => leader.report.error.clear(),
@@ -136,7 +138,7 @@ async fn reported_step(leader: &mut Leader) -> bool {
     }
     let is_stored = leader.publish().await.is_ok();
     is_stored
-        && wish == Wish::Unspecified
+        && operation == Operation::Unspecified
         && leader.report.error.is_empty()
         && leader.report.waiting_for.is_empty()
 }
@@ -145,16 +147,16 @@ async fn reported_step(leader: &mut Leader) -> bool {
 async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     let snapshot = &leader.snapshot;
     let is_stopped =
-        snapshot.pairing.needs_fail_back || !snapshot.stored.course.diverged.is_empty();
-    match (snapshot.wish(), snapshot.pairing.is_standby) {
-        (Wish::Switch, _) => switch::step(leader).await,
-        (Wish::Cancel, _) => switch::resume_source(leader).await,
-        (Wish::Align, _) => switch::finish(leader).await,
-        (Wish::Depose, _) => force::depose(leader).await,
-        (Wish::FailBack, _) => failback::step(leader).await,
-        (Wish::Unspecified, false) => watch_standby(&leader.mirror, &leader.snapshot).await,
-        (Wish::Unspecified, true) if is_stopped => Ok(()),
-        (Wish::Unspecified, true) => match leader.find_source().await? {
+        snapshot.pairing.needs_fail_back || !snapshot.stored.control.diverged.is_empty();
+    match (snapshot.operation(), snapshot.pairing.is_standby) {
+        (Operation::Switch, _) => switch::step(leader).await,
+        (Operation::Cancel, _) => switch::resume_source(leader).await,
+        (Operation::Align, _) => switch::finish(leader).await,
+        (Operation::Depose, _) => force::depose(leader).await,
+        (Operation::FailBack, _) => failback::step(leader).await,
+        (Operation::Unspecified, false) => watch_standby(&leader.mirror, &leader.snapshot).await,
+        (Operation::Unspecified, true) if is_stopped => Ok(()),
+        (Operation::Unspecified, true) => match leader.find_source().await? {
             Some(history) => leader.round(history).await,
             None => Ok(()),
         },
@@ -164,7 +166,7 @@ async fn step(leader: &mut Leader) -> Result<(), Refusal> {
 /// The writable side tries its link, which it needs after a switch.
 #[boxed]
 async fn watch_standby(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refusal> {
-    let (theirs, course) = (mirror.theirs().await?, &snapshot.stored.course);
+    let (theirs, control) = (mirror.theirs().await?, &snapshot.stored.control);
     if !theirs.is_paired {
         return Err(not_ready(
             "the other cluster is no standby any more: create the mirror there again, or delete this one",
@@ -179,10 +181,10 @@ async fn watch_standby(mirror: &Mirror, snapshot: &Snapshot) -> Result<(), Refus
     // A restored cluster may yet be promoted, and a fail-back here must then see its new generation.
     if theirs.pairing.is_standby
         && !theirs.pairing.needs_fail_back
-        && (course.source_generation != source_generation || !course.diverged.is_empty())
+        && (control.source_generation != source_generation || !control.diverged.is_empty())
     {
-        let course = MirrorCourse { source_generation, diverged: String::new(), ..course.clone() };
-        mirror.steer(snapshot, course, None).await?;
+        let control = Control { source_generation, diverged: String::new(), ..control.clone() };
+        mirror.store_control(snapshot, control, None).await?;
     }
     Ok(())
 }

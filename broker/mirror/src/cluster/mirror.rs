@@ -3,7 +3,10 @@
 use std::{ops::Deref, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_core::{ByteCharge, Refusal, extension::CoreAccess};
+use geminga_core::{
+    ByteCharge, Refusal,
+    extension::{CoreAccess, wanted_state},
+};
 use geminga_metadata::{Compare, Revision, Txn, keys};
 use geminga_proto::{
     admin::v1::GemingaSource,
@@ -14,12 +17,9 @@ use geminga_proto::{
         catalog_page::Item,
         source_reply::Answer,
         source_request::{Describe, Turn, Verb},
-        states_request::Wanted,
     },
     names::NamespaceName,
-    storage::v1::{
-        MirrorCourse, MirrorDefinition, Pairing, mirror_course::Wish, mirror_value::Part,
-    },
+    storage::v1::{MirrorDefinition, Pairing, mirror_value::Part},
 };
 use geminga_runtime::{boxed, watch};
 
@@ -34,7 +34,7 @@ use crate::{
     in_turns,
     metrics::MirrorMetrics,
     spec,
-    store::{self, StoredMirror, StoredMirrors},
+    store::{self, Control, Operation, StoredMirror, StoredMirrors},
     unavailable,
 };
 
@@ -115,10 +115,6 @@ fn malformed() -> Refusal {
     unavailable("the other cluster's answer does not fit the request".to_owned())
 }
 
-pub(crate) fn wanted(id: SegmentId) -> Wanted {
-    Wanted { topic: id.topic.0, segment: id.segment, version: Bytes::new() }
-}
-
 impl History {
     pub(crate) fn check_generation(self, theirs: u32) -> Result<(), Refusal> {
         if theirs == self.generation {
@@ -147,11 +143,15 @@ impl Snapshot {
         Self::of(stored.clone(), found.collect())
     }
 
-    /// A request of the other cluster that this one has obeyed since makes a wish void.
-    pub(crate) fn wish(&self) -> Wish {
-        let (course, pairing) = (&self.stored.course, &self.pairing);
-        let stands = course.ballot == pairing.ballot && !pairing.needs_fail_back;
-        if stands || course.wish() == Wish::FailBack { course.wish() } else { Wish::Unspecified }
+    /// A request of the other cluster that this one has obeyed since makes an operation void.
+    pub(crate) fn operation(&self) -> Operation {
+        let (control, pairing) = (&self.stored.control, &self.pairing);
+        let stands = control.ballot == pairing.ballot && !pairing.needs_fail_back;
+        if stands || control.wish() == Operation::FailBack {
+            control.wish()
+        } else {
+            Operation::Unspecified
+        }
     }
 
     pub(crate) fn phase_sum(&self) -> u64 {
@@ -162,21 +162,26 @@ impl Snapshot {
     pub(crate) fn has_source(&self) -> bool {
         self.pairing.is_standby
             && !self.pairing.needs_fail_back
-            && self.wish() != Wish::FailBack
-            && self.stored.course.follows_in == self.phase_sum()
+            && self.operation() != Operation::FailBack
+            && self.stored.control.follows_in == self.phase_sum()
     }
 
     /// None while nothing is to be copied.
     pub(crate) fn history(&self) -> Option<History> {
-        let course = &self.stored.course;
-        let generation =
-            course.source_generation.filter(|_| self.has_source() && course.diverged.is_empty())?;
-        Some(History { generation, last_term: last_term(&self.pairing), phases: course.follows_in })
+        let control = &self.stored.control;
+        let generation = control
+            .source_generation
+            .filter(|_| self.has_source() && control.diverged.is_empty())?;
+        Some(History {
+            generation,
+            last_term: last_term(&self.pairing),
+            phases: control.follows_in,
+        })
     }
 
-    /// The `course` with another wish.
-    pub(crate) fn wishing(&self, wish: Wish, ballot: u64) -> MirrorCourse {
-        MirrorCourse { wish: wish.into(), ballot, ..self.stored.course.clone() }
+    /// The control record with another operation.
+    pub(crate) fn control_for(&self, operation: Operation, ballot: u64) -> Control {
+        Control { wish: operation.into(), ballot, ..self.stored.control.clone() }
     }
 }
 
@@ -304,13 +309,13 @@ impl Mirror {
         self.tell(Verb::Describe(Describe {})).await
     }
 
-    /// Sends the request that belongs to the wish.
+    /// Sends the request that belongs to the operation.
     #[boxed]
     pub(crate) async fn turn(&self, snapshot: &Snapshot) -> Result<Theirs, Refusal> {
         let turn = Turn {
-            ballot: snapshot.stored.course.ballot,
-            resumes: snapshot.wish() == Wish::Cancel,
-            aborts_transactions: snapshot.stored.course.aborts_transactions,
+            ballot: snapshot.stored.control.ballot,
+            resumes: snapshot.operation() == Operation::Cancel,
+            aborts_transactions: snapshot.stored.control.aborts_transactions,
             terms: snapshot.pairing.terms.clone(),
         };
         self.tell(Verb::Turn(turn)).await
@@ -377,7 +382,7 @@ impl Mirror {
 
     /// Asks for the ends and roles of the first of these.
     fn ends_request(&self, ids: &[SegmentId]) -> StatesRequest {
-        let segments = ids.iter().copied().take(STATES_AT_ONCE).map(wanted).collect();
+        let segments = ids.iter().copied().take(STATES_AT_ONCE).map(wanted_state).collect();
         StatesRequest { segments, with_cursors: false, bytes_max: self.held_bytes_max() as u32 }
     }
 
@@ -426,12 +431,12 @@ impl Mirror {
     /// None if the namespaces are not paired with the other cluster.
     #[boxed]
     pub(crate) async fn find_snapshot(&self) -> Result<Option<Snapshot>, Refusal> {
-        let key = keys::mirror_part(&self.name, store::COURSE);
+        let key = keys::mirror_part(&self.name, store::CONTROL);
         for _ in 0..ATTEMPTS {
             let stored = store::read(&self.access, &self.name).await?;
             let pairings = self.access.pairings(&self.namespaces).await?;
-            let (_, course) = self.access.store().get(&key).await?;
-            if course.map(|item| item.mod_revision) == stored.course_revision {
+            let (_, control) = self.access.store().get(&key).await?;
+            if control.map(|item| item.mod_revision) == stored.control_revision {
                 return Ok(Snapshot::of(stored, pairings));
             }
         }
@@ -465,17 +470,17 @@ impl Mirror {
         ]
     }
 
-    /// Replaces the `course` that was read, and edits the pairings in the same transaction. After false read again: it may have happened.
-    pub(crate) async fn steer(
+    /// Replaces the control record that was read, and edits the pairings in one transaction. After false read again: it may have happened.
+    pub(crate) async fn store_control(
         &self,
         snapshot: &Snapshot,
-        course: MirrorCourse,
+        control: Control,
         edit: Option<&EditPairing<'_>>,
     ) -> Result<bool, Refusal> {
-        let (stored, key) = (&snapshot.stored, keys::mirror_part(&self.name, store::COURSE));
+        let (stored, key) = (&snapshot.stored, keys::mirror_part(&self.name, store::CONTROL));
         let txn = Txn {
-            compares: self.unchanged(stored, store::COURSE, stored.course_revision),
-            changes: vec![store::change(key, Some(Part::Course(course)))],
+            compares: self.unchanged(stored, store::CONTROL, stored.control_revision),
+            changes: vec![store::change(key, Some(Part::Course(control)))],
         };
         match edit {
             Some(edit) => {
@@ -485,27 +490,27 @@ impl Mirror {
         }
     }
 
-    /// The wish is carried out.
+    /// The operation is carried out.
     #[boxed]
     pub(crate) async fn fulfil(&self, snapshot: &Snapshot) -> Result<bool, Refusal> {
-        let course = snapshot.wishing(Wish::Unspecified, snapshot.stored.course.ballot);
-        self.steer(snapshot, course, None).await
+        let control = snapshot.control_for(Operation::Unspecified, snapshot.stored.control.ballot);
+        self.store_control(snapshot, control, None).await
     }
 
     /// Stops the copying for good, if this cluster still stands by in these phases. If the write fails, the next attempt finds the same.
     #[boxed]
     pub(crate) async fn diverge(&self, phases: u64, why: &str) -> Result<(), Refusal> {
         let snapshot = self.snapshot().await?;
-        let course = &snapshot.stored.course;
+        let control = &snapshot.stored.control;
         if snapshot.pairing.is_standby
             && snapshot.phase_sum() == phases
-            && course.diverged.is_empty()
+            && control.diverged.is_empty()
         {
             let diverged = format!(
                 "{why}: promote this cluster by force, or delete the mirror with its topics and create it again"
             );
             tracing::error!(mirror = self.name, why = diverged, "copying has stopped");
-            self.steer(&snapshot, MirrorCourse { diverged, ..course.clone() }, None).await?;
+            self.store_control(&snapshot, Control { diverged, ..control.clone() }, None).await?;
         }
         Ok(())
     }

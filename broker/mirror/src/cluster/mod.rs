@@ -4,7 +4,7 @@
 //! the standby                                                          the source
 //! every broker   follow: the entries of its segments           ┐
 //! one broker     lead ─► round, users, switch, force, failback ├─ link ─► serve, at any broker
-//! any broker     pair, status; it records wishes for `lead`    ┘
+//! any broker     pair, status; records operations for `lead`   ┘
 //! ```
 
 mod ballots;
@@ -27,15 +27,8 @@ pub(crate) mod switch;
 pub(crate) mod lead;
 
 use geminga_core::Refusal;
-use geminga_proto::{
-    ids::{SegmentId, TopicId},
-    reason::Reason,
-};
+use geminga_proto::reason::Reason;
 
 fn not_ready(message: impl Into<String>) -> Refusal {
     Refusal::new(Reason::MirrorNotReady, message)
-}
-
-fn segment_id(topic: u64, segment: u32) -> SegmentId {
-    SegmentId { topic: TopicId(topic), segment }
 }

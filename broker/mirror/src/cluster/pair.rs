@@ -12,7 +12,7 @@ use geminga_proto::{
     admin::v1::CheckMirrorResponse,
     internal::v1::source_request::{Pair, Verb},
     reason::Reason,
-    storage::v1::{Pairing, mirror_course::Wish},
+    storage::v1::Pairing,
 };
 use geminga_runtime::boxed;
 use tokio::time::timeout;
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     DIVERGED, blocking, in_words, spec,
-    store::{self, StoredMirrors},
+    store::{self, Operation, StoredMirrors},
     warning,
 };
 
@@ -186,7 +186,7 @@ pub(crate) async fn check_end(mirror: &Mirror, gives_standby_up: bool) -> Result
             )),
         };
     }
-    if snapshot.wish() != Wish::Unspecified
+    if snapshot.operation() != Operation::Unspecified
         || snapshot.pairing.needs_fail_back
         || has_yielded(mirror.side(), &snapshot)
     {

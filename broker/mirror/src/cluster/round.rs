@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_core::{Refusal, extension::CopyFence};
+use geminga_core::{
+    Refusal,
+    extension::{CopyFence, segment_id, wanted_state},
+};
 use geminga_metadata::{
     Key, Txn,
     keys::{self, MIRROR_ROUND},
@@ -20,21 +23,19 @@ use geminga_proto::{
         source_request::{Pair, Verb},
         states_request::Wanted,
     },
-    storage::v1::{
-        MirrorCourse, MirrorRound, mirror_course::Wish, mirror_round::End, mirror_value::Part,
-    },
+    storage::v1::{MirrorRound, mirror_round::End, mirror_value::Part},
 };
 use geminga_runtime::{backoff::Backoff, boxed};
 use tokio::time::{Instant, sleep};
 
 use super::{
     follow::position,
-    mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, diverged, wanted},
-    not_ready, segment_id,
+    mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, diverged},
+    not_ready,
     status::is_visible,
     users::Users,
 };
-use crate::store;
+use crate::store::{self, Control, Operation};
 
 /// A fact of a refusal: only open transactions or deletions hold the round back, and the switch is about to end them.
 pub(crate) const ENDS_WITH_TURN: &str = "ends_with_turn";
@@ -169,14 +170,14 @@ impl Leader {
             mirror.tell(Verb::Pair(Pair { hold_ms: mirror.hold_ms(), ends: false })).await?;
         }
         if snapshot.history().is_none() {
-            let course = MirrorCourse {
+            let control = Control {
                 follows_in: snapshot.phase_sum(),
                 follows_since_ms: mirror.now_ms(),
                 source_generation: Some(theirs.generation),
                 missed: Vec::new(),
-                ..snapshot.stored.course.clone()
+                ..snapshot.stored.control.clone()
             };
-            mirror.steer(snapshot, course, None).await?;
+            mirror.store_control(snapshot, control, None).await?;
         }
         Ok(snapshot.history())
     }
@@ -222,7 +223,7 @@ impl Leader {
             let mut segments = Vec::new();
             for id in ids[states.len()..].iter().take(STATES_AT_ONCE) {
                 let version = self.known.versions.get(id).cloned().unwrap_or_default();
-                segments.push(Wanted { version, ..wanted(*id) });
+                segments.push(Wanted { version, ..wanted_state(*id) });
             }
             let request =
                 StatesRequest { segments, with_cursors: true, bytes_max: (most - bytes) as u32 };
@@ -432,8 +433,8 @@ impl Leader {
         let offered = self.mirror.follow(request, history).await?.segments.pop();
         let id = offered.as_ref().map_or(first, |part| segment_id(part.topic, part.segment));
         let segment = self.mirror.in_words(id);
-        let is_catching_up =
-            self.snapshot.wish() == Wish::Switch && self.snapshot.stored.course.turned_at_ms == 0;
+        let is_catching_up = self.snapshot.operation() == Operation::Switch
+            && self.snapshot.stored.control.turned_at_ms == 0;
         self.report.waiting_for = match &offered {
             None if is_catching_up => {
                 return Err(not_ready("transactions are open").with(ENDS_WITH_TURN, true));

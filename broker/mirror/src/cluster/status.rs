@@ -7,7 +7,6 @@ use geminga_core::{Refusal, Topic, extension::CoreAccess};
 use geminga_proto::{
     admin::v1::{self as pb, MirrorPartition, MirrorProblem, MirrorState, MirrorTopic},
     internal::v1::SegmentState,
-    storage::v1::mirror_course::Wish,
 };
 use geminga_runtime::boxed;
 use tokio::time::timeout;
@@ -16,7 +15,12 @@ use super::{
     ballots::Side,
     mirror::{Mirror, Snapshot, UNPAIRED},
 };
-use crate::{in_words, metrics::Gauges, store::StoredMirror, warning};
+use crate::{
+    in_words,
+    metrics::Gauges,
+    store::{Operation, StoredMirror},
+    warning,
+};
 
 pub(crate) const INCOMPLETE: &str =
     "no round was complete, so older messages and whole topics may be missing too";
@@ -37,7 +41,7 @@ pub(crate) fn has_yielded(side: Side, snapshot: &Snapshot) -> bool {
 }
 
 pub(crate) fn has_complete_round(stored: &StoredMirror) -> bool {
-    stored.round.complete_at_ms >= stored.course.follows_since_ms.max(1)
+    stored.round.complete_at_ms >= stored.control.follows_since_ms.max(1)
 }
 
 /// Only a complete round lowers it.
@@ -46,7 +50,7 @@ pub(crate) fn lag_ms(stored: &StoredMirror, at_ms: u64) -> u64 {
 }
 
 pub(crate) fn problems(stored: &StoredMirror) -> Vec<MirrorProblem> {
-    let missed = stored.course.missed.iter().map(|one| {
+    let missed = stored.control.missed.iter().map(|one| {
         let message =
             format!("the source deleted at least {} offsets before they were copied", one.offsets);
         warning("topic", &one.name, &message)
@@ -55,19 +59,19 @@ pub(crate) fn problems(stored: &StoredMirror) -> Vec<MirrorProblem> {
 }
 
 pub(crate) fn waiting_for(snapshot: &Snapshot) -> String {
-    let (round, course) = (&snapshot.stored.round, &snapshot.stored.course);
-    let step = match snapshot.wish() {
-        Wish::Unspecified => return round.waiting_for.clone(),
-        Wish::Switch if course.turned_at_ms == 0 => "the copy to catch up",
-        Wish::Switch => "the source to stand by, and the last round",
-        Wish::Cancel => "the source to be writable again",
-        Wish::Align => "the segments here to be writable",
-        Wish::Depose => "the old source to stand by",
-        Wish::FailBack => "the fail-back",
+    let (round, control) = (&snapshot.stored.round, &snapshot.stored.control);
+    let step = match snapshot.operation() {
+        Operation::Unspecified => return round.waiting_for.clone(),
+        Operation::Switch if control.turned_at_ms == 0 => "the copy to catch up",
+        Operation::Switch => "the source to stand by, and the last round",
+        Operation::Cancel => "the source to be writable again",
+        Operation::Align => "the segments here to be writable",
+        Operation::Depose => "the old source to stand by",
+        Operation::FailBack => "the fail-back",
     };
     let failure = snapshot.stored.lasting_failure().filter(|_| snapshot.has_source());
     let error = failure.map_or(&round.error, |failure| &failure.error);
-    match (round.ballot == course.ballot, error.as_str(), round.waiting_for.as_str()) {
+    match (round.ballot == control.ballot, error.as_str(), round.waiting_for.as_str()) {
         (false, ..) | (true, "", "") => step.to_owned(),
         (true, "", reported) => reported.to_owned(),
         (true, error, _) => format!("{step}: {error}"),
@@ -101,15 +105,15 @@ fn shown(
     if let Some(failure) = stored.lasting_failure().filter(|_| snapshot.has_source()) {
         shown.error.clone_from(&failure.error);
     }
-    let state = match snapshot.wish() {
-        Wish::FailBack => MirrorState::FailingBack,
-        Wish::Depose => MirrorState::Forced,
+    let state = match snapshot.operation() {
+        Operation::FailBack => MirrorState::FailingBack,
+        Operation::Depose => MirrorState::Forced,
         _ if pairing.needs_fail_back => MirrorState::NeedsFailBack,
-        _ if pairing.is_standby && !stored.course.diverged.is_empty() => {
-            shown.error.clone_from(&stored.course.diverged);
+        _ if pairing.is_standby && !stored.control.diverged.is_empty() => {
+            shown.error.clone_from(&stored.control.diverged);
             MirrorState::Diverged
         }
-        Wish::Switch | Wish::Cancel | Wish::Align => MirrorState::Switching,
+        Operation::Switch | Operation::Cancel | Operation::Align => MirrorState::Switching,
         _ if pairing.is_draining || has_yielded => MirrorState::Switching,
         _ if !pairing.is_standby => MirrorState::Writable,
         _ if shown.error.is_empty() => MirrorState::Copying,
@@ -142,7 +146,7 @@ pub(crate) fn gauges(access: &CoreAccess, stored: &StoredMirror) -> Gauges {
         standby: shown.standby_topics,
         is_failing: !shown.error.is_empty() && state != MirrorState::Diverged,
         diverged: if state == MirrorState::Diverged { shown.standby_topics.max(1) } else { 0 },
-        missed: shown.standby_topics.min(stored.course.missed.len() as u32),
+        missed: shown.standby_topics.min(stored.control.missed.len() as u32),
         written: 0,
         state,
     }
@@ -224,7 +228,7 @@ mod tests {
     #[test]
     fn a_change_of_sides_does_not_lower_the_lag() {
         let mut stored = StoredMirror::default();
-        (stored.definition.created_at_ms, stored.course.follows_since_ms) = (10, 90);
+        (stored.definition.created_at_ms, stored.control.follows_since_ms) = (10, 90);
         assert_eq!(lag_ms(&stored, 100), 90);
         stored.round.complete_at_ms = 95;
         assert_eq!(lag_ms(&stored, 100), 5);

@@ -1,4 +1,4 @@
-//! The fail-back (SB9). The API records a wish and waits. Each attempt of the leader begins with a new plan, and nothing is hidden or
+//! The fail-back (SB9). The API records an operation and waits. Each attempt of the leader begins with a new plan, and nothing is hidden or
 //! deleted before all tails are saved.
 
 mod plan;
@@ -11,7 +11,7 @@ use geminga_core::{Refusal, extension::CopyFence};
 use geminga_proto::{
     admin::v1::{FailBackMirrorRequest, FailBackMirrorResponse},
     internal::v1::tail_call::{Save, Step},
-    storage::v1::{MirrorCourse, Pairing, mirror_course::Wish},
+    storage::v1::Pairing,
 };
 use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
@@ -26,7 +26,10 @@ use super::{
     serve::align,
     status, switch,
 };
-use crate::{in_turns, store};
+use crate::{
+    in_turns,
+    store::{self, Control, Operation},
+};
 
 /// Each holds one read and its messages.
 const SAVES_AT_ONCE: usize = 4;
@@ -41,7 +44,7 @@ pub(crate) async fn request(
     loop {
         let snapshot = mirror.snapshot().await?;
         let (own, mut done) = (&snapshot.pairing, false);
-        if snapshot.wish() == Wish::FailBack && !request.validate_only {
+        if snapshot.operation() == Operation::FailBack && !request.validate_only {
             has_begun = true;
         } else if has_begun {
             if !own.is_standby || own.needs_fail_back {
@@ -65,13 +68,13 @@ pub(crate) async fn request(
             || Instant::now() >= deadline
             || timeout_at(deadline, changes.changed()).await.is_err()
         {
-            let course = &snapshot.stored.course;
+            let control = &snapshot.stored.control;
             return Ok(FailBackMirrorResponse {
                 done,
                 waiting_for: if done { String::new() } else { status::waiting_for(&snapshot) },
                 tails: if done { saved::counts(mirror).await? } else { Vec::new() },
-                deleted_topics: course.deleted_topics.clone(),
-                recopied_topics: course.recopied_topics.clone(),
+                deleted_topics: control.deleted_topics.clone(),
+                recopied_topics: control.recopied_topics.clone(),
             });
         }
     }
@@ -105,13 +108,13 @@ async fn begin(mirror: &Mirror, snapshot: &Snapshot) -> Result<bool, Refusal> {
         (pairing.is_standby, pairing.needs_fail_back, pairing.is_draining) = (true, true, false);
         Ok(())
     };
-    let course = MirrorCourse {
+    let control = Control {
         deleted_topics: Vec::new(),
         recopied_topics: Vec::new(),
-        ..snapshot.wishing(Wish::FailBack, snapshot.pairing.ballot)
+        ..snapshot.control_for(Operation::FailBack, snapshot.pairing.ballot)
     };
     tracing::info!(mirror = mirror.name, "a fail-back begins");
-    mirror.steer(snapshot, course, Some(&edit)).await
+    mirror.store_control(snapshot, control, Some(&edit)).await
 }
 
 #[boxed]
@@ -126,12 +129,12 @@ pub(crate) async fn step(leader: &mut Leader) -> Result<(), Refusal> {
     let theirs = mirror.theirs().await?;
     check_promoted(&leader.snapshot.pairing, &theirs)?;
     let plan = Plan::make(&mirror, &leader.snapshot, &theirs).await?;
-    let mut course = leader.snapshot.stored.course.clone();
-    plan.add_names(Fate::Deleted, &mut course.deleted_topics);
-    plan.add_names(Fate::Recopied, &mut course.recopied_topics);
+    let mut control = leader.snapshot.stored.control.clone();
+    plan.add_names(Fate::Deleted, &mut control.deleted_topics);
+    plan.add_names(Fate::Recopied, &mut control.recopied_topics);
     // A later plan no longer has the topics that are deleted by then.
-    if course != leader.snapshot.stored.course {
-        return mirror.steer(&leader.snapshot, course, None).await.map(drop);
+    if control != leader.snapshot.stored.control {
+        return mirror.store_control(&leader.snapshot, control, None).await.map(drop);
     }
 
     leader.report.waiting_for = "the uncopied messages to be saved".to_owned();
@@ -220,14 +223,14 @@ async fn finish(mirror: &Mirror, snapshot: &Snapshot, theirs: &Theirs) -> Result
             (pairing.ballot.max(theirs.pairing.ballot), false);
         Ok(())
     };
-    let course = MirrorCourse {
+    let control = Control {
         source_generation: Some(theirs.generation),
         diverged: String::new(),
-        ..snapshot.wishing(Wish::Unspecified, snapshot.stored.course.ballot)
+        ..snapshot.control_for(Operation::Unspecified, snapshot.stored.control.ballot)
     };
     tracing::info!(
         mirror = mirror.name,
         "the uncopied messages are saved, and this cluster follows the other"
     );
-    mirror.steer(snapshot, course, Some(&edit)).await.map(drop)
+    mirror.store_control(snapshot, control, Some(&edit)).await.map(drop)
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use geminga_core::{Refusal, Topic, extension::topics_of_catalog};
+use geminga_core::{
+    Refusal, Topic,
+    extension::{segment_id, topics_of_catalog, wanted_state},
+};
 use geminga_proto::{
     admin::v1::{FailBackMirrorResponse, TailTopic},
     ids::{SegmentId, TopicId},
@@ -19,8 +22,7 @@ use geminga_runtime::boxed;
 use crate::{
     cluster::{
         ballots::last_term,
-        mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, Theirs, wanted},
-        segment_id,
+        mirror::{History, Mirror, STATES_AT_ONCE, Snapshot, Theirs},
         status::is_visible,
     },
     in_turns,
@@ -91,7 +93,7 @@ impl Plan {
             topics_of_catalog(&items)?.into_iter().map(|it| (it.id, it)).collect();
         // A restore may have lost messages below the cuts.
         let is_restored =
-            snapshot.stored.course.source_generation.is_some_and(|it| it != generation);
+            snapshot.stored.control.source_generation.is_some_and(|it| it != generation);
 
         let mut own = mirror.access.topics_in(&mirror.namespaces).await?;
         own.sort_by_key(|topic| topic.id);
@@ -170,7 +172,7 @@ async fn counterparts(
 ) -> Result<BTreeMap<SegmentId, Compare>, Refusal> {
     let (mut all, mut done) = (BTreeMap::new(), 0);
     while done < ids.len() {
-        let segments = ids[done..].iter().copied().take(STATES_AT_ONCE).map(wanted).collect();
+        let segments = ids[done..].iter().copied().take(STATES_AT_ONCE).map(wanted_state).collect();
         let request = StatesRequest {
             segments,
             with_cursors: true,
