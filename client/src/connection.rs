@@ -50,6 +50,7 @@ use crate::{
     failover::{self, PING_AFTER},
     framing::{self, Encode, Replies},
     places::{Place, Places, STREAMS_MAX},
+    schemas::held::HeldSchemas,
     way::Way,
 };
 
@@ -94,6 +95,7 @@ struct Inner {
     channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
     /// The stream limit for a new connection. It is lowered once a connection has accepted fewer.
     streams_max: AtomicUsize,
+    held_schemas: HeldSchemas,
 }
 
 /// A channel's destination.
@@ -232,7 +234,24 @@ impl Connections {
             certificate,
             channels,
             streams_max,
+            held_schemas: HeldSchemas::default(),
         })))
+    }
+
+    pub(crate) fn held_schemas(&self) -> &HeldSchemas {
+        &self.0.held_schemas
+    }
+
+    /// Asks the server that takes the next call for its term.
+    pub(crate) fn term(&self) -> BoxFuture<'_, Result<Option<u64>, Status>> {
+        Box::pin(async move {
+            let empty = stream::iter([ConsumeFrame::default()]);
+            let (_, mut replies) =
+                framing::call::<i32>(self.channel(), HEALTH_CHECK, empty).await?;
+            let term = replies.term;
+            while replies.message().await?.is_some() {} // an unread answer would reset the stream
+            Ok(term)
+        })
     }
 
     /// The choice of brokers for the streams of one segment.

@@ -31,6 +31,9 @@ use tower::ServiceExt;
 
 use crate::connection::{Channel, FRAME_BYTES_MAX};
 
+/// From a paired cluster: a number that differs between clusters, and changes with each forced promotion.
+pub(crate) const TERM_HEADER: &str = "geminga-term";
+
 /// The compression flag and the length that precede each message.
 const PREFIX_BYTES: usize = 5;
 /// Shorter payloads are copied: that is cheaper than a chunk of their own, and they do not keep a connection's buffer alive.
@@ -150,7 +153,9 @@ pub(crate) async fn call<R>(
         Some(status) => Err(status),
         None if response.status() == StatusCode::OK => {
             let cluster = response.headers().get(CLUSTER_HEADER).cloned();
-            Ok((cluster, Replies::new(Some(Body::new(response.into_body())))))
+            let term = response.headers().get(TERM_HEADER);
+            let term = term.and_then(|term| term.to_str().ok()?.parse::<u64>().ok());
+            Ok((cluster, Replies { term, ..Replies::new(Some(Body::new(response.into_body()))) }))
         }
         None => Err(status_of(response.status())),
     }
@@ -173,6 +178,8 @@ fn status_of(http: StatusCode) -> Status {
 
 /// The messages of a response.
 pub(crate) struct Replies<R> {
+    /// The value of [`TERM_HEADER`].
+    pub(crate) term: Option<u64>,
     /// None after its end.
     body: Option<Body>,
     received: Chunks,
@@ -183,7 +190,7 @@ pub(crate) struct Replies<R> {
 
 impl<R> Replies<R> {
     fn new(body: Option<Body>) -> Self {
-        Self { body, received: Chunks::default(), expected: None, reply: PhantomData }
+        Self { term: None, body, received: Chunks::default(), expected: None, reply: PhantomData }
     }
 }
 

@@ -83,6 +83,8 @@ impl Client {
         let deadline = Instant::now() + within;
         loop {
             connections.find_server(deadline).await;
+            let confirmed = timeout_at(deadline, connections.confirm_schemas(&topic)).await;
+            let confirmed = confirmed.map_err(|_| Error::NotSent { within, trouble: None })?;
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = as_millis(left).max(1);
             let call = RequestCall {
@@ -92,7 +94,12 @@ impl Client {
                 needs_subscription,
             };
             let (mut client, _slot) = connections.messages();
-            let status = match timeout(left + ANSWER_MARGIN, client.request(call)).await {
+            let is_held_back = confirmed.is_err();
+            let answer = match confirmed {
+                Ok(()) => timeout(left + ANSWER_MARGIN, client.request(call)).await,
+                Err(status) => Ok(Err(status)),
+            };
+            let status = match answer {
                 Ok(Ok(reply)) => {
                     return Ok(received(reply.into_inner().message.unwrap_or_default()));
                 }
@@ -101,7 +108,7 @@ impl Client {
                     return Err(Error::Indeterminate("the server did not answer in time".into()));
                 }
             };
-            let (is_unsent, code) = (is_unsent(&status), status.code());
+            let (is_unsent, code) = (is_held_back || is_unsent(&status), status.code());
             let error = connections.error(status);
             match (error.reason(), error.retry()) {
                 (Some(_), _) if code == Code::Unimplemented => {
@@ -190,7 +197,11 @@ impl Replier {
             (Instant::now() + self.within, Backoff::new(self.random.clone()));
         loop {
             let (mut client, _slot) = self.connections.messages();
-            let error = match timeout_at(deadline, client.send(call.clone())).await {
+            let sending = async {
+                self.connections.confirm_schemas(&call.topic).await?;
+                client.send(call.clone()).await
+            };
+            let error = match timeout_at(deadline, sending).await {
                 Ok(Ok(_)) => return Ok(true),
                 Ok(Err(status)) => self.connections.error(status),
                 Err(_) => {

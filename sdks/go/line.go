@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	pb "geminga.io/sdks/go/gemingav1"
 )
 
 const (
@@ -90,6 +92,12 @@ func (n *line[Out, In]) run(ctx context.Context, p *pool, to target, method stri
 		_ = stream.SendMsg(first) // the reading side reports any error
 		if !to.watch {            // a watch has no more to say
 			writer.Go(func() { n.write(attempt, stream) })
+		}
+		if frame, publishes := any(first).(*pb.PublishFrame); publishes {
+			headers, _ := stream.Header() // none if the stream has failed
+			if failed := p.confirmSchemasIn(ctx, frame.GetOpen().GetTopic(), termOf(headers)); failed != nil {
+				return false, failed
+			}
 		}
 		err = n.read(attempt, stream)
 	}

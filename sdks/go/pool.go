@@ -48,6 +48,7 @@ type pool struct {
 	token  tokenSource
 	// monitors are the goroutines of failover.go, which end with their connections.
 	monitors sync.WaitGroup
+	schemas  heldSchemas
 
 	mu         sync.Mutex
 	conns      []*conn

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -70,8 +72,12 @@ func callRegistry[Reply any, P interface {
 	proto.Message
 }](ctx context.Context, s *Schemas, method string, request proto.Message) (*Reply, error) {
 	reply := new(Reply)
-	if _, err := s.client.call(ctx, s.client.openTimeout, method, request, P(reply)); err != nil {
+	var headers metadata.MD
+	if _, err := s.client.call(ctx, s.client.openTimeout, method, request, P(reply), grpc.Header(&headers)); err != nil {
 		return nil, err
+	}
+	if version, ok := any(reply).(*pb.SchemaVersion); ok {
+		s.client.pool.schemas.note(s.namespace, version, termOf(headers))
 	}
 	return reply, nil
 }

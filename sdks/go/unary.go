@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -31,7 +32,10 @@ func retry(ctx context.Context, attempt func() *Error) *Error {
 }
 
 // invoke makes one call at a configured server, which relays it. Reached: it may have come to a server.
-func (p *pool) invoke(ctx context.Context, method string, request, reply proto.Message) (reached bool, _ *Error) {
+func (p *pool) invoke(ctx context.Context, method string, request, reply proto.Message, options ...grpc.CallOption) (reached bool, _ *Error) {
+	if failed := p.confirmSchemas(ctx, request); failed != nil {
+		return false, failed
+	}
 	authorized, failed := p.authorize(ctx)
 	if failed != nil {
 		return false, failed
@@ -42,7 +46,7 @@ func (p *pool) invoke(ctx context.Context, method string, request, reply proto.M
 	}
 	defer p.release(c)
 	began := monotonic()
-	err := c.Invoke(authorized, method, request, reply)
+	err := c.Invoke(authorized, method, request, reply, options...)
 	w := c.wire.Load()
 	reached = w != nil && w.heard.Load()
 	switch {
@@ -62,12 +66,12 @@ func ranOut(ctx context.Context, err error) bool {
 
 // call repeats a call until it is answered for good. Not for what must not happen twice.
 // Unsure: an attempt that failed may have taken effect.
-func (c *Client) call(ctx context.Context, timeout time.Duration, method string, request, reply proto.Message) (unsure bool, _ error) {
+func (c *Client) call(ctx context.Context, timeout time.Duration, method string, request, reply proto.Message, options ...grpc.CallOption) (unsure bool, _ error) {
 	limited, cancel := c.within(ctx, timeout)
 	defer cancel()
 	var final *Error
 	err := retry(limited, func() *Error {
-		reached, err := c.pool.invoke(limited, method, request, reply)
+		reached, err := c.pool.invoke(limited, method, request, reply, options...)
 		unsure = unsure || (err != nil && reached && (err.Kind == ErrUnavailable || err.Retry == RetrySameSequence))
 		// A retry would move a running Kafka group just when its member restarts.
 		if err != nil && err.Reason == ReasonConsumerExists && method == pb.Subscriber_Seek_FullMethodName {

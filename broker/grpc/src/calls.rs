@@ -34,6 +34,9 @@ use crate::{
 
 /// Probes and balancers have no credentials.
 const HEALTH: &str = "/grpc.health.v1.Health/";
+const SCHEMAS: &str = "/geminga.v1.Schemas/";
+/// An SDK that sees another value registers its schemas again (SB8).
+const TERM_HEADER: &str = "geminga-term";
 const GRPC: &str = "application/grpc";
 
 /// The rules for requests on the same port that are not gRPC.
@@ -98,6 +101,7 @@ pub(crate) enum Answer {
 
 /// The parts that all connections share.
 pub(crate) struct Calls {
+    core: CoreHandle,
     pub(crate) limits: Limits,
     /// The value of [`CLUSTER_HEADER`].
     pub(crate) cluster: HeaderValue,
@@ -116,7 +120,14 @@ impl Calls {
     ) -> Arc<Self> {
         let cluster = core.cluster_header().parse().expect("it is the value of a header");
         let limits = core.config().limits.clone();
-        Arc::new(Self { limits, cluster, routes: routes.prepare(), http, foreign })
+        Arc::new(Self {
+            core: core.clone(),
+            limits,
+            cluster,
+            routes: routes.prepare(),
+            http,
+            foreign,
+        })
     }
 
     pub(crate) async fn answer(
@@ -127,10 +138,20 @@ impl Calls {
     ) -> Response<Answer> {
         let deadline = timeout_of(request.headers());
         let rest_uri = (!is_grpc(request.headers())).then(|| request.uri().clone());
+        let names_term = matches!(call, Some(BatchCall::PublishStream))
+            || [HEALTH, SCHEMAS]
+                .into_iter()
+                .any(|service| request.uri().path().starts_with(service));
+        let term = if names_term { self.core.term_header() } else { None };
         let routed = Box::pin(self.admit_and_route(&accepted, call, request));
         let answer = accepted.while_open(routed);
         let answer = answer.map(|answer| match (answer, rest_uri) {
-            (Ok(response), _) => response,
+            (Ok(mut response), _) => {
+                if let Some(term) = term {
+                    response.headers_mut().insert(TERM_HEADER, HeaderValue::from(term));
+                }
+                response
+            }
             (Err(refusal), Some(uri)) => {
                 (self.http.refuse)(uri.path(), refusal).map(Answer::Routed)
             }

@@ -47,7 +47,10 @@ impl Calls {
         };
         let prepared = self.retried(|mut client, limit| {
             let request = timed(request.clone(), limit);
-            async move { client.prepare(request).await }
+            async move {
+                self.parts.connections.confirm_schemas(&self.topic).await?;
+                client.prepare(request).await
+            }
         });
         Ok(prepared.await?.id)
     }

@@ -267,6 +267,7 @@ pub(super) async fn open_stream(
     open: OpenPublish,
 ) -> Result<Box<Opened>, NotOpened> {
     let opening = async {
+        let topic = open.topic.clone();
         let first = PublishFrame { frame: Some(Frame::Open(open)) };
         let first = (first, OUTGOING_FRAMES_MAX);
         let opened = connections.publish(owner.as_ref(), first).await;
@@ -283,6 +284,9 @@ pub(super) async fn open_stream(
         };
         match first {
             Some(Reply::Opened(answer)) if answer.last_persisted_sequence < SEQUENCE_END => {
+                if let Some(term) = replies.term {
+                    connections.confirm_schemas_in(&topic, term).await?;
+                }
                 Ok(Box::new(Opened { frames, replies, answer }))
             }
             Some(Reply::GoAway(_)) | None => {

@@ -13,6 +13,7 @@
 //! ```
 
 mod framing;
+pub(crate) mod held;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -91,7 +92,7 @@ pub struct Schemas {
 }
 
 macro_rules! call {
-    ($self:ident, $method:ident, $request:expr) => {{
+    ($self:ident, $method:ident, $request:expr $(, $then:ident)?) => {{
         let (parts, request) = (&$self.parts, $request);
         call_on(
             parts,
@@ -100,7 +101,7 @@ macro_rules! call {
             |_| false,
             |mut client, limit| {
                 let request = timed(request.clone(), limit);
-                async move { client.$method(request).await }
+                async move { client.$method(request).await $(.inspect(|answer| $self.$then(answer)))? }
             },
         )
         .await
@@ -112,6 +113,10 @@ macro_rules! call {
 impl Schemas {
     pub(crate) fn new(parts: Parts, namespace: &NamespaceName) -> Self {
         Self { parts, namespace: namespace.to_string(), cache: Arc::default() }
+    }
+
+    fn hold(&self, answer: &tonic::Response<SchemaVersion>) {
+        self.parts.connections.held_schemas().note(&self.namespace, answer);
     }
 
     /// Registers a schema, and returns a writer that keeps its id.
@@ -202,14 +207,19 @@ impl Schemas {
     ) -> Result<SchemaVersion, Error> {
         let (namespace, subject) = self.names(subject);
         let schema = Some(schema);
-        call!(self, register, pb::RegisterSchemaRequest { namespace, subject, schema, id, version })
+        call!(
+            self,
+            register,
+            pb::RegisterSchemaRequest { namespace, subject, schema, id, version },
+            hold
+        )
     }
 
     /// The version of a subject that has this schema. It registers nothing.
     pub async fn find(&self, subject: &str, schema: Schema) -> Result<SchemaVersion, Error> {
         let ((namespace, subject), schema) = (self.names(subject), Some(schema));
         let request = pb::FindSchemaRequest { namespace, subject, schema, ..Default::default() };
-        call!(self, find, request)
+        call!(self, find, request, hold)
     }
 
     /// Whether a schema could be registered, or whether it is compatible with one version.
@@ -240,7 +250,7 @@ impl Schemas {
             include_deleted: version.is_some(),
             ..Default::default()
         };
-        call!(self, get_version, request)
+        call!(self, get_version, request, hold)
     }
 
     /// The latest version of each subject, without its text.

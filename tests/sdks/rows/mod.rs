@@ -262,6 +262,7 @@ rows! {
         switches_behind_a_load_balancer_lose_nothing_and_store_nothing_twice + thin,
         a_switch_is_followed_through_a_list_of_both_clusters + thin,
         a_forced_promotion_is_followed_by_clients_that_were_ahead_of_the_copy + thin,
+        a_schema_that_a_forced_promotion_lost_is_registered_again_under_its_id,
     }
     Cluster handlers {
         a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,

@@ -198,3 +198,40 @@ pub(super) async fn a_forced_promotion_is_followed_by_clients_that_were_ahead_of
     assert!(receipts.iter().all(|one| one["offset"].as_u64() > Some(1 << 36)), "{receipts:?}");
     app.gets(11..15, 0).await;
 }
+
+pub(super) async fn a_schema_that_a_forced_promotion_lost_is_registered_again_under_its_id(
+    language: Language,
+) {
+    let (east, west) = pair().await;
+    let balancer = Host::before(&east.server.address).await;
+    let servers = format!("http://{}", balancer.address);
+    let queue = Queue::at(language, servers, 1, json!({"type": "key_shared"})).await;
+    queue.publish(0..1, 1).await;
+    west.has_copied(1).await;
+    east.link.set_frozen(true);
+    // One client publishes by a stream, and the other by a call.
+    let calling = Sdk::at(language, &balancer.address).await;
+    let half = calling.open("half_producer", json!({"topic": TOPIC})).await;
+    let mut lost = Vec::new();
+    for (sdk, op, text) in [(&queue.sdk, "send", r#""int""#), (&calling, "prepare", r#""long""#)] {
+        let registry = sdk.open("schemas", json!({"namespace": NAMESPACE})).await;
+        let schema = json!({"registry": registry, "subject": op, "type": "avro", "text": text, "value": encode("2")});
+        lost.push((sdk, op, sdk.ask("frame", schema).ok().await));
+    }
+    west.run(&["mirror", "promote", "dr", "--force", "-y"]).await;
+    balancer.lead_to(&west.server.address);
+    drop(east);
+
+    let reading = Sdk::at(Language::Rust, &west.server.address).await;
+    let registry = reading.open("schemas", json!({"namespace": NAMESPACE})).await;
+    for (sdk, op, framed) in lost {
+        let latest = || reading.ask("latest_schema", json!({"registry": registry, "subject": op}));
+        assert_eq!(latest().reason().await, "SUBJECT_NOT_FOUND");
+        let message = match op {
+            "send" => json!({"producer": queue.producer, "value": framed["value"]}),
+            _ => json!({"half": half, "value": framed["value"]}),
+        };
+        sdk.ask(op, message).ok().await;
+        assert_eq!(latest().ok().await["schema_id"], framed["schema_id"], "{op}");
+    }
+}

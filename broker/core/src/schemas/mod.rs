@@ -10,6 +10,7 @@
 //! - `parsed`: parses and compares schemas; `extensions`: their metadata and rules; `show`: the answers of the API.
 //! - `log`: both ends of reads and appends; `replicas`: the registries in this broker's memory; `maintain`: the owner's background work.
 //! - `named`: the schema that a message names; `reader`: decodes messages; `pulsar_reader`: types them for a Pulsar consumer.
+//! - `lost`: takes back the schemas that a forced promotion has lost.
 //! - `validate`: checks published batches; `copied_headers`: renames the schema headers that a stream processor left in them.
 
 mod carry;
@@ -18,6 +19,7 @@ mod copied_headers;
 pub(crate) mod decide;
 mod extensions;
 mod log;
+mod lost;
 mod maintain;
 mod named;
 mod parsed;

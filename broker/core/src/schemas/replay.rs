@@ -5,7 +5,7 @@
 //!           trimmed                and so closes the gap of a reader that missed entries before it
 //! ```
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use geminga_proto::storage::v1::{SchemaChange, segment_role::Cut};
 
@@ -29,6 +29,8 @@ pub(super) struct Replay {
     partial: Option<(Arc<State>, u32)>,
     /// Those of the log, once it was read (SB8).
     pub cuts: Option<Arc<[Cut]>>,
+    /// The ids that the cuts have skipped, and that no entry has used since. After missing entries none are known.
+    pub skipped_ids: Arc<Vec<Range<u32>>>,
 }
 
 impl Replay {
@@ -48,16 +50,28 @@ impl Replay {
             if (self.next + 1..=offset).contains(&cut.next_offset) {
                 self.has_gap |= self.next < cut.offset;
                 (self.next, self.partial) = (cut.next_offset, None);
+                let first = self.state.next_id();
                 Arc::make_mut(&mut self.state).skip_cached_numbers();
+                Arc::make_mut(&mut self.skipped_ids).push(first..self.state.next_id());
             }
         }
         if offset > self.next {
             (self.next, self.has_gap, self.partial) = (offset, true, None);
         }
+        if self.has_gap {
+            self.skipped_ids = Arc::default();
+        }
     }
 
     pub(super) fn apply(&mut self, change: SchemaChange) {
         self.next += 1;
+        for id in change.schemas.iter().map(|schema| schema.id) {
+            if let Some(at) = self.skipped_ids.iter().position(|ids| ids.contains(&id)) {
+                let skipped = Arc::make_mut(&mut self.skipped_ids);
+                let end = std::mem::replace(&mut skipped[at].end, id);
+                skipped.push(id + 1..end);
+            }
+        }
         self.bytes_since_snapshot += weight(&change);
         let (part, is_last) = (change.snapshot_part, change.ends_snapshot);
         let mut state = match (part, self.partial.take()) {

@@ -180,6 +180,14 @@ impl CoreHandle {
         self.shared.authorizer.cluster()
     }
 
+    /// A number that differs between clusters, and changes with each forced promotion (SB8). None without a pairing.
+    #[must_use]
+    pub fn term_header(&self) -> Option<u64> {
+        let terms = self.shared.catalog.pairings().sum_of_terms()?;
+        let mix = |hash: u64, byte: u8| hash.wrapping_mul(257).wrapping_add(u64::from(byte));
+        Some(self.cluster_header().bytes().fold(terms, mix))
+    }
+
     #[must_use]
     pub fn brokers(&self, protocol: &'static str) -> Brokers {
         Brokers { shared: Arc::clone(&self.shared), protocol }

@@ -16,12 +16,16 @@ from ._backoff import Backoff
 from ._credentials import Credentials
 from ._errors import Closed, Damaged, GemingaError, Indeterminate, Retry, Unavailable
 from ._failover import SLACK_LASTS, Slack, monitor
+from ._held_schemas import TERM_HEADER, HeldBack, HeldSchemas, Term
 from ._names import Address, address
 from ._runtime import runtime
 from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
 from .admin.v1.admin_pb2 import SplitSegmentRequest
 from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Standby, Unauthenticated
+from .v1.half_pb2 import PrepareHalfRequest
+from .v1.messages_pb2 import SendRequest
+from .v1.schemas_pb2 import FindSchemaRequest, GetSchemaVersionRequest, RegisterSchemaRequest, SchemaVersion
 
 R = TypeVar("R", bound=Proto)
 
@@ -151,6 +155,7 @@ class Connections:
         self._streams_max = _STREAMS_MAX
         self._crowded = _STREAMS_MAX, -inf  # the users of a lost connection, and until when new ones get fewer
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server
+        self._schemas = HeldSchemas()
         self.closed = False
         self.on_fork()
         runtime.heirs.add(self)
@@ -231,7 +236,7 @@ class Connections:
 
     def blame(self, connection: Connection, error: GemingaError) -> None:
         """After such an error the next attempt dials anew: at another server, with the certificate of the moment."""
-        if connection.retired or isinstance(error, Interrupted):
+        if connection.retired or isinstance(error, Interrupted | HeldBack):
             return
         if isinstance(error, Standby):
             self.servers.standby_at = monotonic()
@@ -292,9 +297,24 @@ class Connections:
         self.closed = True
         await self.interrupt()
 
+    async def confirm_schemas(self, topic: str, deadline: float, term: Term = None) -> HeldBack | None:
+        return await self._schemas.confirm(self._term_of, topic, deadline, term)
+
+    async def _term_of(self, method: str, request: bytes, timeout: float) -> Term | GemingaError:
+        terms: list[Term] = []
+        answer = await self._attempt(method, request, timeout, terms=terms)
+        return terms[0] if isinstance(answer, bytes) else answer
+
     async def _attempt(
-        self, method: str, request: bytes, timeout: float, server: Address | None = None
+        self,
+        method: str,
+        request: bytes,
+        timeout: float,
+        server: Address | None = None,
+        terms: list[Term] | None = None,
     ) -> bytes | GemingaError:
+        """The term of the answer is added to `terms`."""
+
         async def attempt() -> bytes | GemingaError:
             try:
                 metadata = self.credentials.metadata()
@@ -304,7 +324,10 @@ class Connections:
             try:
                 assert connection.channel is not None
                 call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = connection.channel.unary_unary(method)
-                answer = await call(request, timeout=timeout, metadata=metadata)
+                calling = call(request, timeout=timeout, metadata=metadata)
+                answer = await calling
+                if terms is not None:
+                    terms.append((await calling.initial_metadata()).get(TERM_HEADER))
             except grpc.aio.AioRpcError as status:
                 failure = error_of(status, connection.to)
                 if not isinstance(failure, Unavailable):
@@ -345,13 +368,18 @@ class Connections:
         """
         deadline, backoff, unsure = monotonic() + timeout, Backoff(), False
         once, final = _acts_twice(request), False
+        terms: list[Term] = []
         while True:
             answer = await self._attempt(_HEALTH_CHECK, b"", deadline - monotonic()) if once else b""
+            if isinstance(request, PrepareHalfRequest | SendRequest):
+                answer = await self.confirm_schemas(request.topic, min(deadline, monotonic() + attempt_max)) or b""
             if not isinstance(answer, Unavailable):
                 limit, final = min(deadline - monotonic(), attempt_max), once
-                answer = await self._attempt(method, request.SerializeToString(), limit)
+                answer = await self._attempt(method, request.SerializeToString(), limit, terms=terms)
             if isinstance(answer, bytes):
                 try:
+                    if isinstance(request, RegisterSchemaRequest | FindSchemaRequest | GetSchemaVersionRequest):
+                        self._schemas.note(request.namespace, SchemaVersion.FromString(answer), terms[-1])
                     return reply.FromString(answer)
                 except DecodeError as error:
                     raise Damaged(f"the server's answer cannot be decoded: {error}") from None

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 from ._backoff import Backoff
 from ._connections import Connections
 from ._errors import Damaged, GemingaError, Indeterminate, NotSent, Refused, Retry
+from ._held_schemas import HeldBack
 from ._queues import SUBJECT_HEADER, checked_priority, needs_upgrade
 from ._records import Data, Headers, as_bytes, header_list, is_text
 from ._status import Distrusted, UnknownCall, retry_after
@@ -101,7 +102,7 @@ def _is_unsent(error: GemingaError) -> bool:
     """Whether a request that failed in this way was certainly not published."""
     if isinstance(error, Refused):
         return error.retry_safe or "not_sent" in error.details
-    return isinstance(error, Distrusted) or any(sign in str(error) for sign in _NEVER_CONNECTED)
+    return isinstance(error, Distrusted | HeldBack) or any(sign in str(error) for sign in _NEVER_CONNECTED)
 
 
 async def send_request(
@@ -112,10 +113,13 @@ async def send_request(
         raise InvalidRequest(f"the timeout is {timeout!r}: expected more than 0 seconds, and at most an hour")
     deadline, backoff = monotonic() + timeout, Backoff()
     while True:
+        held_back = await connections.confirm_schemas(topic, deadline)
         left = min(max(deadline - monotonic(), 0.001), timeout)
         call = wire.RequestCall(topic=topic, message=message, timeout_ms=max(round(left * 1000), 1))
         call.needs_subscription = needs_subscription
-        answer = await connections._attempt(f"{_MESSAGES}/Request", call.SerializeToString(), left + _ANSWER_MARGIN)
+        answer = held_back or await connections._attempt(
+            f"{_MESSAGES}/Request", call.SerializeToString(), left + _ANSWER_MARGIN
+        )
         if isinstance(answer, bytes):
             return _received(answer)
         error = connections.verdict(answer)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Callable
+from time import monotonic
 from typing import Generic, NamedTuple, TypeVar
 
 import grpc
@@ -14,15 +15,18 @@ from google.protobuf.message import Message as Proto
 
 from ._connections import Connection, Connections, Interrupted
 from ._errors import Closed, GemingaError, Unavailable
+from ._held_schemas import TERM_HEADER
 from ._names import Address
 from ._runtime import log, runtime
 from ._status import error_of
 from .reasons import Internal
+from .v1.publisher_pb2 import PublishFrame
 
 R = TypeVar("R", bound=Proto)
 
 _FRAMES_MAX = 16
 _TAKEN_WITHIN = 5.0
+_CONFIRMED_WITHIN = 20.0
 _CLUSTER_HEADER = "geminga-cluster"
 
 
@@ -52,6 +56,7 @@ class Stream(Generic[R]):
         self._connections, self._reply, self._is_watch = connections, reply, is_watch
         self._on_reply, self._on_end, self._on_capacity = on_reply, on_end, on_capacity
         self._frames = deque([first.SerializeToString()])
+        self._publishes_to = first.open.topic if isinstance(first, PublishFrame) else ""
         self._more = asyncio.Event()
         self._ends = is_watch
         self._over = False
@@ -126,6 +131,8 @@ class Stream(Generic[R]):
                 await self._check_cluster(call, owner, self._connection.to)
                 self._connection.is_verified = True
             writer = runtime.spawn(self._write(call, not_taken))
+            if self._publishes_to and (term := (await call.initial_metadata()).get(TERM_HEADER)):
+                await self._confirm_schemas(term)
             while isinstance(data := await call.read(), bytes) and not self._over:
                 self._connection.on_heard()
                 self._on_reply(self._reply.FromString(data))
@@ -134,6 +141,10 @@ class Stream(Generic[R]):
             call.cancel()
             if writer is not None:
                 writer.cancel()
+
+    async def _confirm_schemas(self, term: str | bytes) -> None:
+        if error := await self._connections.confirm_schemas(self._publishes_to, monotonic() + _CONFIRMED_WITHIN, term):
+            raise error
 
     @staticmethod
     async def _check_cluster(call: grpc.aio.StreamStreamCall[bytes, bytes], owner: Owner, to: Address) -> None:

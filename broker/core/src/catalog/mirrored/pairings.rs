@@ -89,6 +89,16 @@ impl Pairings {
         self.0.by_name.read().clone()
     }
 
+    /// The sum of the ids of all forced promotions. None without a pairing.
+    pub(crate) fn sum_of_terms(&self) -> Option<u64> {
+        if self.is_empty() {
+            return None;
+        }
+        let all = self.0.by_name.read();
+        let ids = all.values().flat_map(|pairing| &pairing.terms).map(|term| term.id);
+        Some(ids.fold(0, u64::wrapping_add))
+    }
+
     /// Takes the namespaces that the mirrors of this cluster name.
     pub fn set_mirrored(&self, names: &BTreeSet<NamespaceName>) {
         let before = self.0.mirrored.lock().replace(names.clone());

@@ -7,7 +7,7 @@ use geminga_proto::{
     access::{Action, Scope},
     names::NamespaceName,
     reason::Reason,
-    storage::v1::SchemaChange,
+    storage::v1::{Pairing, SchemaChange},
     v1::{
         DeleteSchemaVersionsRequest, DeleteSchemaVersionsResponse, RegisterSchemaRequest,
         SchemaForm, SchemaMode, SchemaSettingsResponse, SchemaVersion, SetSchemaSettingsRequest,
@@ -30,7 +30,11 @@ use crate::{
 enum Found {
     Version(Box<SchemaVersion>),
     /// Adding it needs this action and this feature level.
-    Nothing(Action, u32),
+    Nothing {
+        action: Action,
+        level: u32,
+        is_import: bool,
+    },
 }
 
 fn wanted(view: &View, request: &RegisterSchemaRequest) -> Result<(Wanted, Schema), Refusal> {
@@ -42,18 +46,24 @@ fn wanted(view: &View, request: &RegisterSchemaRequest) -> Result<(Wanted, Schem
     Ok((wanted, parsed))
 }
 
-fn find(view: &View, request: &RegisterSchemaRequest) -> Result<Found, Refusal> {
+fn find(
+    view: &View,
+    request: &RegisterSchemaRequest,
+    pairing: Option<&Pairing>,
+) -> Result<Found, Refusal> {
     let (wanted, parsed) = wanted(view, request)?;
-    if let Some(version) = decide::registered(view.state(), &wanted) {
+    if let Some(version) = view.existing(&wanted, pairing) {
         return Ok(Found::Version(Box::new(view.show_version(version, Some(form_of(request)))?)));
     }
     let settings = view.state().settings(&request.subject);
-    let is_reserved = settings.restricted() || request.id != 0;
+    let is_import = request.id != 0 && !view.may_have_lost(&wanted, pairing)?;
+    let is_reserved = settings.restricted() || is_import;
     let has_extensions =
         request.schema.as_ref().is_some_and(|schema| !schema.extensions.is_empty());
     let level =
         if has_extensions || parsed.has_undefined_options() { SCHEMA_EXTENSIONS_SINCE } else { 0 };
-    Ok(Found::Nothing(if is_reserved { Action::Configure } else { Action::Publish }, level))
+    let action = if is_reserved { Action::Configure } else { Action::Publish };
+    Ok(Found::Nothing { action, level, is_import })
 }
 
 /// A Pulsar client is answered in Pulsar's form.
@@ -71,16 +81,25 @@ fn add(
     bytes_max: u64,
     feature_level: u32,
     is_mirror: bool,
+    pairing: Option<&Pairing>,
 ) -> Result<Option<SchemaChange>, Refusal> {
     let (state, subject) = (view.state(), &request.subject);
     let (wanted, parsed) = wanted(view, request)?;
-    if decide::registered(state, &wanted).is_some() {
+    if view.existing(&wanted, pairing).is_some() {
         return Ok(None);
     }
-    let register = if is_mirror { decide::add_version } else { decide::register };
+    let is_lost = view.may_have_lost(&wanted, pairing)?;
+    let register = if is_mirror || is_lost { decide::add_version } else { decide::register };
     let (mut change, settings) =
         (register(state, &wanted, now_ms, bytes_max)?, state.settings(subject));
-    if !is_mirror && settings.mode() != SchemaMode::Import {
+    if is_lost {
+        // Its messages must be readable even if it cannot become the latest version.
+        let deleted = state.version_with(subject, wanted.key(), false).is_some()
+            || !view.problems(subject, &parsed, 0, false)?.is_empty();
+        for added in &mut change.versions {
+            added.deleted = deleted;
+        }
+    } else if !is_mirror && settings.mode() != SchemaMode::Import {
         let problems = view.problems(subject, &parsed, 0, false)?;
         if !problems.is_empty() {
             let mode = settings.compatibility().as_str_name().trim_start_matches("COMPATIBILITY_");
@@ -127,6 +146,20 @@ impl Session {
         Err(Refusal::new(Reason::Standby, message).with("mirror", &standby.mirror))
     }
 
+    /// The namespace's pairing, if a client gives an id. Only the writable side can confirm one.
+    fn pairing_for_id(
+        &self,
+        namespace: &NamespaceName,
+        id: u32,
+    ) -> Result<Option<Arc<Pairing>>, Refusal> {
+        if id == 0 || self.connection.pass().is_mirror {
+            return Ok(None);
+        }
+        let pairings = self.shared.catalog.pairings();
+        pairings.check_writable(namespace)?;
+        Ok(pairings.get(namespace))
+    }
+
     pub fn register_schema(&self, request: RegisterSchemaRequest) -> Call<'_, SchemaVersion> {
         Box::pin(async move {
             // Every serializer registers its schema when it starts. That is a read, unless the schema is new.
@@ -134,15 +167,21 @@ impl Session {
             let request = Arc::new(request);
             let sought = Arc::clone(&request);
             let search = self.read_schemas(to_read, move |namespace| async move {
+                let pairing = self.pairing_for_id(&namespace, sought.id)?;
                 let view = schemas::latest(&self.shared, &namespace).await?;
-                Ok((namespace, view.parsing(move |view| find(view, &sought)).await?))
+                Ok((
+                    namespace,
+                    view.parsing(move |view| find(view, &sought, pairing.as_deref())).await?,
+                ))
             });
-            let (namespace, action, level) = match search.await? {
+            let (namespace, action, level, is_import) = match search.await? {
                 (_, Found::Version(version)) => return Ok(*version),
-                (namespace, Found::Nothing(action, level)) => (namespace, action, level),
+                (namespace, Found::Nothing { action, level, is_import }) => {
+                    (namespace, action, level, is_import)
+                }
             };
             let mut needs = needs(&namespace, &request.subject, action, "add a version".to_owned());
-            if request.id != 0 {
+            if is_import {
                 needs.needs.1 = Scope::Namespace(namespace.clone()); // ids belong to all subjects
             }
             self.administer(&needs, self.add_version(namespace, request, level)).await
@@ -165,25 +204,30 @@ impl Session {
         self.check_not_mirrored(&namespace)?;
         let (level, is_mirror) =
             (self.shared.feature_level.get(), self.connection.pass().is_mirror);
+        let pairing = self.pairing_for_id(&namespace, request.id)?;
         let decide = |view: View| {
-            let request = Arc::clone(&request);
+            let (request, pairing) = (Arc::clone(&request), pairing.clone());
             async move {
-                view.parsing(move |view| add(view, &request, now_ms, bytes_max, level, is_mirror))
-                    .await
+                view.parsing(move |view| {
+                    add(view, &request, now_ms, bytes_max, level, is_mirror, pairing.as_deref())
+                })
+                .await
             }
         };
         let (view, change) = schemas::change(&self.shared, &namespace, decide).await?;
         let added = change.and_then(|mut change| change.versions.pop());
         if let Some(added) = &added {
             let (subject, version, id) = (added.subject.as_str(), added.version, added.id);
-            tracing::info!(%namespace, subject, version, id, "schema registered");
+            tracing::info!(%namespace, subject, version, id, deleted = added.deleted, "schema registered");
         }
         let show = move |view: &View| match added {
             Some(added) => view.show_version(&added, Some(form_of(&request))),
             // Another caller has added it meanwhile.
-            None => match find(view, &request)? {
+            None => match find(view, &request, pairing.as_deref())? {
                 Found::Version(version) => Ok(*version),
-                Found::Nothing(..) => Err(Refusal::internal("a registered schema was not found")),
+                Found::Nothing { .. } => {
+                    Err(Refusal::internal("a registered schema was not found"))
+                }
             },
         };
         view.parsing(show).await
