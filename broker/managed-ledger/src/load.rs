@@ -91,7 +91,7 @@ pub(crate) async fn load(
     let ledger = segment::start(Arc::clone(resources), segment, view, state, loaded, lineage);
     if !ledger.role().cuts.is_empty() {
         for ids in ledger.subscriptions().chunks(resources.config.commands_max) {
-            let settled = Vec::from_iter(ids.iter().map(|id| ledger.settle_cuts(*id)));
+            let settled = Vec::from_iter(ids.iter().map(|id| ledger.cross_cuts(*id)));
             try_join_all(settled).await.map_err(LoadError::unavailable)?;
         }
     }

@@ -10,7 +10,7 @@ use geminga_runtime::boxed;
 use super::CoreAccess;
 use crate::{
     errors::Refusal,
-    standby::{align, follow, states},
+    standby::{align, follow, states, subscriptions},
     transactions,
 };
 
@@ -26,6 +26,12 @@ impl CoreAccess {
         request: FollowRequest,
     ) -> Result<FollowReply, Refusal> {
         follow::serve(&self.0.shared, namespaces, request).await
+    }
+
+    /// Those of the source's subscriptions that the segment's copy still lacks, ascending (SB4). It reads only the cache.
+    #[must_use]
+    pub fn missing_subscriptions(&self, id: SegmentId, wanted: &[u64]) -> Vec<u64> {
+        subscriptions::missing(&self.0.shared, id, wanted)
     }
 
     /// The states of the first segments of the request, none of them older than the call (SB5).

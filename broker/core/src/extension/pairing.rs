@@ -22,6 +22,21 @@ use crate::{
     session::Call,
 };
 
+/// The writes of an import to the subscriptions of these topics.
+fn only_subscriptions(mut txns: Vec<Txn>, topics: &[Topic]) -> Vec<Txn> {
+    let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
+    let is_wanted = |key: &Key| match keys::parse(key) {
+        Some(ParsedKey::Subscription(topic, _)) => ids.contains(&topic),
+        _ => false,
+    };
+    txns.retain_mut(|txn| {
+        txn.compares.retain(|compare| is_wanted(compare.key()));
+        txn.changes.retain(|op| is_wanted(op.key()));
+        !txn.changes.is_empty()
+    });
+    txns
+}
+
 impl CoreAccess {
     #[must_use]
     pub fn cached_pairings(&self) -> &Pairings {
@@ -157,6 +172,10 @@ impl CoreAccess {
                 Err(_) if deletable.is_empty() && !plan.imported.kept.is_empty() => {
                     let mut topics = self.topics_in(&fence.namespaces).await?;
                     topics.retain(|topic| source.topics.contains_key(&topic.id));
+                    // They wait for the entries of these topics, which wait for their subscriptions (SB4).
+                    for txn in only_subscriptions(plan.txns, &topics) {
+                        shared.catalog.write_copy(fence, txn).await?;
+                    }
                     let kept = plan.imported.kept;
                     return Ok(Imported { awaits: Vec::new(), kept, topics, changes: deleted });
                 }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
     REPLY_BYTES_MAX, deleted, observe, place_of, read_heads, segment_id, states::wanted_state,
+    subscriptions,
 };
 use crate::{
     context::{Context, SharedContext},
@@ -233,8 +234,15 @@ async fn export(context: &Context, position: &FollowPosition, bytes_max: usize) 
         Ok(segment) => segment,
         Err(refusal) => return failed(position, &refusal),
     };
-    let found = segment.ledger().export(position, bytes_max).await;
-    found.unwrap_or_else(|error| failed(position, &storage_errors::of_read(&error)))
+    let found = match segment.ledger().export(position, bytes_max).await {
+        Ok(found) if found.entries.is_empty() => return found,
+        Ok(found) => found,
+        Err(error) => return failed(position, &storage_errors::of_read(&error)),
+    };
+    match subscriptions::of(context, &segment).await {
+        Ok(subscriptions) => FollowedEntries { subscriptions, ..found },
+        Err(refusal) => failed(position, &refusal),
+    }
 }
 
 /// Holds no segment while it waits, so that idle ones are unloaded.
@@ -278,6 +286,9 @@ async fn registry_end(
     let Some(topic) = log else { return Ok(None) };
     let id = SegmentId { topic, segment: 0 };
     let head = read_heads(context, &[id]).await?.pop().flatten();
+    if let Some(end) = head.and_then(|head| head.idle_end) {
+        return Ok(Some((topic.0, end)));
+    }
     let call = ReadState { epoch: head.map_or(0, |head| head.epoch), version: None, bytes_max: 0 };
     let state = relay::ask(context, id, call).await?.pop().ok_or_else(|| loading(id))?;
     Ok(Some((topic.0, state.end)))

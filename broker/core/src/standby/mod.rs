@@ -2,14 +2,16 @@
 //! is neither loaded nor kept in memory by it.
 //!
 //! ```text
-//! follow   waits for new entries, and reads them (SB3, SB4)
-//! states   reads ends and cursors, and stores the copied ones (SB5, SB6)
-//! align    waits until segments are in the phase of their namespace (SB2)
+//! follow          waits for new entries, and reads them (SB3, SB4)
+//! subscriptions   finds those that entries wait for (SB4)
+//! states          reads ends and cursors, and stores the copied ones (SB5, SB6)
+//! align           waits until segments are in the phase of their namespace (SB2)
 //! ```
 
 pub(crate) mod align;
 pub(crate) mod follow;
 pub(crate) mod states;
+pub(crate) mod subscriptions;
 
 use std::sync::Arc;
 
@@ -33,6 +35,8 @@ struct Head {
     epoch: u64,
     /// Otherwise nobody serves the segment before the list changes.
     may_be_loaded: bool,
+    /// The end of an unloaded segment (O11).
+    idle_end: Option<u64>,
 }
 
 /// None for a segment without a list.
@@ -47,6 +51,7 @@ async fn read_heads(context: &Context, ids: &[SegmentId]) -> Result<Vec<Option<H
             heads.push(list.map(|list| Head {
                 epoch: list.epoch,
                 may_be_loaded: list.epoch > 0 && list.summary.is_none(),
+                idle_end: list.summary.as_ref().map(|summary| summary.next_offset),
             }));
         }
     }

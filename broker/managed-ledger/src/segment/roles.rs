@@ -10,8 +10,10 @@ use tokio::sync::oneshot;
 use super::{Command, ManagedLedger, Shared, owner::Owner, publishing::Answer};
 use crate::{
     copied,
+    cursor::Cursor,
     error::{AlignError, SettleError},
     list::{self, List},
+    types::Settlement,
 };
 
 #[derive(Debug)]
@@ -23,6 +25,11 @@ pub(super) enum RoleChange {
 }
 
 pub(super) type RoleRequest = Box<(RoleChange, Answer<(), AlignError>)>;
+
+fn is_unsettled(cut: &Cut, cursor: &Cursor) -> bool {
+    let from = cursor.mark_delete_next().0.max(cut.offset);
+    cursor.settled_above().next_outside(from) < cut.next_offset
+}
 
 impl Shared {
     pub(super) fn role(&self) -> &SegmentRole {
@@ -123,13 +130,26 @@ impl ManagedLedger {
         outcome.unwrap_or_else(|_| Err(AlignError::NotNow("it is no longer served here".into())))
     }
 
+    /// As [`Self::settle_cuts`], at a load. A cursor without an offset may have lost its first commit in a new cut, and its consumers
+    /// might begin at the end. So it first gets the offset at which they began (SB8).
+    #[boxed]
+    pub(crate) async fn cross_cuts(&self, id: SubscriptionId) -> Result<(), SettleError> {
+        let start = self.shared.cursors.lock().get(&id).and_then(|cursor| {
+            let cut = list::cuts(self.role()).last()?;
+            let began = cursor.group_began().unwrap_or(Offset(0)).max(cursor.mark_delete_next());
+            (cursor.has_no_offset() && is_unsettled(cut, cursor)).then_some(began)
+        });
+        if let Some(start) = start.filter(|_| !self.role().is_standby) {
+            self.settle(id, Settlement::Reset(start)).await?;
+        }
+        self.settle_cuts(id).await
+    }
+
     /// Settles the cuts in a cursor, because a dispatcher counts each unsettled offset that it has not read as a message.
     pub(crate) async fn settle_cuts(&self, id: SubscriptionId) -> Result<(), SettleError> {
         for cut in &self.role().cuts {
-            let is_open = self.shared.cursors.lock().get(&id).is_some_and(|cursor| {
-                let from = cursor.mark_delete_next().0.max(cut.offset);
-                cursor.settled_above().next_outside(from) < cut.next_offset
-            });
+            let is_open =
+                self.shared.cursors.lock().get(&id).is_some_and(|it| is_unsettled(cut, it));
             if is_open && !self.role().is_standby {
                 match self.skip(id, (Offset(cut.offset), Offset(cut.next_offset - 1))).await {
                     // The dispatcher skips the cut when it gets there.

@@ -19,6 +19,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
+    awaited::Awaited,
     link::ABSENT,
     mirror::{History, Mirror, diverged},
     not_ready, status,
@@ -37,6 +38,7 @@ const BYTES_MIN: u64 = 256 << 10;
 const WAIT_MS: u32 = 1_000;
 const RETRY_MS: u32 = 50;
 const RETRY_AFTER: Duration = Duration::from_millis(RETRY_MS as u64);
+const REFETCH_AFTER: Duration = Duration::from_millis(250);
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const ASSIGN_EVERY: Duration = Duration::from_secs(5);
 const MISSED_MAX: usize = 50;
@@ -106,11 +108,45 @@ struct Followed {
     position: Option<FollowPosition>,
     retry_at: Instant,
     pauses: Backoff,
+    awaited: Awaited,
 }
 
 impl Followed {
     fn unknown() -> Self {
-        Self { position: None, retry_at: Instant::now(), pauses: Backoff::from_millis(20, 2_000) }
+        Self {
+            position: None,
+            retry_at: Instant::now(),
+            pauses: Backoff::from_millis(20, 2_000),
+            awaited: Awaited::default(),
+        }
+    }
+
+    /// While its next entry waits for subscriptions, it asks only after pauses, to learn whether the source has deleted them.
+    fn position_to_ask(&self, mirror: &Mirror, id: SegmentId) -> Option<FollowPosition> {
+        let awaited = &self.awaited;
+        self.position.clone().filter(|position| {
+            awaited.subscriptions.is_empty()
+                || position.from < awaited.storable_end
+                || self.retry_at <= Instant::now()
+                || mirror.access.missing_subscriptions(id, &awaited.subscriptions).is_empty()
+        })
+    }
+
+    /// No message precedes its subscriptions (SB4). The dropped entries are fetched again, so no other segment waits with them.
+    fn keep_storable(&mut self, mirror: &Mirror, id: SegmentId, part: &mut FollowedEntries) {
+        self.awaited.note(part.end, mirror.access.missing_subscriptions(id, &part.subscriptions));
+        if self.awaited.subscriptions.is_empty() {
+            return;
+        }
+        let end = self.awaited.storable_end;
+        let is_storable = |entry: &&Entry| {
+            EntryHeader::decode(entry.header.clone()).is_ok_and(|header| header.base_offset < end)
+        };
+        let count = part.entries.iter().take_while(is_storable).count();
+        part.entries.truncate(count);
+        self.retry_at = Instant::now() + self.pauses.next_pause().max(REFETCH_AFTER);
+        let segment = mirror.in_words(id);
+        tracing::debug!(mirror = mirror.name, segment, end, "entries wait for a new subscription");
     }
 }
 
@@ -242,8 +278,11 @@ impl Lane {
     #[boxed]
     async fn step(&mut self) -> Result<(), Refusal> {
         let mirror = Arc::clone(&self.mirror);
-        let positions: Vec<_> =
-            self.segments.values().filter_map(|one| one.position.clone()).collect();
+        let positions: Vec<_> = self
+            .segments
+            .iter()
+            .filter_map(|(id, one)| one.position_to_ask(&mirror, *id))
+            .collect();
         if positions.is_empty() {
             sleep(RETRY_AFTER).await;
             return Ok(());
@@ -269,14 +308,16 @@ impl Lane {
             }
         }
         let mut calls = Vec::new();
-        for part in reply.segments {
+        for mut part in reply.segments {
             let id = segment_id(part.topic, part.segment);
             if part.is_diverged {
                 return Err(diverged(format!("{}: {}", mirror.in_words(id), part.error)));
             }
             // The round reports an error of the source that lasts.
-            let asked = self.segments.get(&id).and_then(|one| one.position.clone());
-            if let Some(asked) = asked.filter(|_| !part.entries.is_empty()) {
+            let followed = self.segments.get_mut(&id).filter(|_| !part.entries.is_empty());
+            let Some(followed) = followed else { continue };
+            followed.keep_storable(&mirror, id, &mut part);
+            if let Some(asked) = followed.position.clone().filter(|_| !part.entries.is_empty()) {
                 calls.push(advance(Arc::clone(&mirror), id, Some((asked, part))));
             }
         }

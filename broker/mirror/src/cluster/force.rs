@@ -29,7 +29,7 @@ const WARNINGS: [&str; 4] = [
     "both clusters may be writable until this one reaches the other: move all clients here",
     "messages above the ends here stay at the old source, where a fail-back saves them",
     "acknowledged messages may come again, a transaction or fan-out may be torn, and a recall may be undone",
-    "a subscription or a group's first commit from the time of the lag may be missing, and consumers that start at `latest` would then skip messages: set their position before they connect",
+    "a Kafka group whose first commit to a topic was in the time of the lag may have no offsets there, and would skip messages with `latest`: set its offsets before it connects",
 ];
 
 #[boxed]

@@ -7,6 +7,7 @@
 //! any broker     pair, status; records operations for `lead`   ┘
 //! ```
 
+mod awaited;
 mod ballots;
 mod link;
 

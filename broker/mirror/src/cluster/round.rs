@@ -384,6 +384,10 @@ impl Leader {
                         behind.remove(&segment_id(state.topic, state.segment));
                     }
                 }
+                // The entries may wait for a new subscription, and a switch needs a quick round.
+                if self.snapshot.operation() == Operation::Switch {
+                    self.import(&BTreeSet::new(), history).await?;
+                }
                 asked_at = Instant::now();
             }
             all_exist &= behind.len() == count;
@@ -408,7 +412,7 @@ impl Leader {
                     moved_at = Instant::now();
                 }
                 self.publish().await?;
-                // The entries may wait for a new registry, and new topics wait for no round.
+                // The entries may wait for a new registry or subscription, and new topics wait for no round.
                 self.import(&BTreeSet::new(), history).await?;
                 review_at = Instant::now() + self.mirror.round_pause().max(REVIEW_AFTER);
             }

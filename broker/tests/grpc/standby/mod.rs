@@ -8,6 +8,7 @@ mod owners;
 mod restored;
 mod rounds;
 mod states;
+mod subscriptions;
 
 use geminga_metadata::{MetadataStore, keys};
 use geminga_proto::{

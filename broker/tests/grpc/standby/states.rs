@@ -13,7 +13,10 @@ use geminga_proto::{
     names::TopicName,
     reason::Reason,
     storage::v1::{pairing::Term, segment_role::Cut},
-    v1::{DoneRequest, Message, SendRequest, SubscriptionType, done_request::Reject},
+    v1::{
+        Batch, DoneRequest, Message, OpenPublish, RecordIndex, SendRequest, SubscriptionType,
+        done_request::Reject, publish_frame,
+    },
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 
@@ -121,6 +124,23 @@ async fn a_group_whose_commit_was_not_copied_begins_at_the_earliest_offset() {
     let state = side.state().await;
     assert_eq!(Wire::to(cluster.broker()).await.commit("g", "t", 0, 2).await, Code::NONE);
     side.go_back_to(state).await;
+    side.promote_by_force().await;
+    assert_eq!(Wire::to(cluster.broker()).await.committed("g", "t", 0).await, (Code::NONE, 0));
+}
+
+#[tokio::test]
+async fn a_group_that_was_copied_without_an_offset_gets_one_at_a_forced_promotion() {
+    let cluster = Cluster::start_with(listens).await;
+    let (side, mut wire) = (Side::of(&cluster, 2).await, Wire::to(cluster.broker()).await);
+    let open = OpenPublish { topic: TOPIC.into(), stream_number: 1, ..Default::default() };
+    let mut producer = side.client.open_producer(open).await.expect("opened");
+    let index = RecordIndex { key_hash: vec![0], ..Default::default() };
+    let batch = Batch { index: Some(index), ..producer.next_batch(1, "v") };
+    producer.raw.send(publish_frame::Frame::Batch(batch)).await;
+    producer.receipt().await;
+    assert_eq!(wire.commit("g", "t", 1, 0).await, Code::NONE);
+    assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, -1));
+    side.go_back_to(side.state().await).await;
     side.promote_by_force().await;
     assert_eq!(Wire::to(cluster.broker()).await.committed("g", "t", 0).await, (Code::NONE, 0));
 }
