@@ -219,19 +219,24 @@ pub(super) async fn a_schema_that_a_forced_promotion_lost_is_registered_again_un
         lost.push((sdk, op, sdk.ask("frame", schema).ok().await));
     }
     west.run(&["mirror", "promote", "dr", "--force", "-y"]).await;
+    let reading = Sdk::at(Language::Rust, &west.server.address).await;
+    let registry = reading.open("schemas", json!({"namespace": NAMESPACE})).await;
+    let latest = |subject: &str| {
+        reading.ask("latest_schema", json!({"registry": registry, "subject": subject}))
+    };
+    // Before the move, since a producer registers its schemas whenever it opens a stream.
+    for subject in ["send", "prepare"] {
+        assert_eq!(latest(subject).reason().await, "SUBJECT_NOT_FOUND");
+    }
     balancer.lead_to(&west.server.address);
     drop(east);
 
-    let reading = Sdk::at(Language::Rust, &west.server.address).await;
-    let registry = reading.open("schemas", json!({"namespace": NAMESPACE})).await;
     for (sdk, op, framed) in lost {
-        let latest = || reading.ask("latest_schema", json!({"registry": registry, "subject": op}));
-        assert_eq!(latest().reason().await, "SUBJECT_NOT_FOUND");
         let message = match op {
             "send" => json!({"producer": queue.producer, "value": framed["value"]}),
             _ => json!({"half": half, "value": framed["value"]}),
         };
         sdk.ask(op, message).ok().await;
-        assert_eq!(latest().ok().await["schema_id"], framed["schema_id"], "{op}");
+        assert_eq!(latest(op).ok().await["schema_id"], framed["schema_id"], "{op}");
     }
 }
