@@ -1,5 +1,5 @@
 //! Measures publishers' latency while a backlog of interleaved topics is sorted and drained, with each bookie's disk throttled by a
-//! cgroup. `TOPICS`, `COUNT` (for each topic), `SIZE`, `IOPS` and `BYTES_PER_SECOND` change the sizes.
+//! cgroup. `TOPICS`, `COUNT` (for each topic), `SIZE`, `ROUNDS`, `IOPS` and `BYTES_PER_SECOND` change the sizes.
 
 use std::time::Duration;
 
@@ -41,8 +41,18 @@ async fn publishers_beside_a_backlog() {
 
     let names: Vec<String> = (0..topics).map(|topic| format!("backlog-{topic}")).collect();
     let mut producers: Vec<Producer> = Vec::new();
+    let subscriptions =
+        Vec::from_iter((0..number("ROUNDS", 5)).map(|round| format!("drain-{round}")));
     for name in &names {
         producers.push(create(&client, name).await);
+        let (admin, topic) = (client.admin(), topic_name(name).expect("a name"));
+        for subscription in &subscriptions {
+            let subscription = subscription.parse().expect("a name");
+            admin
+                .create_subscription(&topic, &subscription, Start::Earliest)
+                .await
+                .expect("created");
+        }
     }
     for _ in 0..count {
         join_all(producers.iter().map(|producer| publish(producer, size))).await;
@@ -52,23 +62,37 @@ async fn publishers_beside_a_backlog() {
     let unsorted = cluster.metric("bookie-0", "geminga_bookie_unsorted_bytes").await;
     println!("bytes left to sort on one bookie: {unsorted:?}");
 
-    restart_broker(&mut cluster).await; // nothing in its cache
-    for name in &names {
-        publish(&client.producer(name.as_str()).build().await.expect("opened"), 1).await; // loads the topic
+    let (mut alone, mut beside) = (Vec::new(), Vec::new());
+    for subscription in subscriptions {
+        restart_broker(&mut cluster).await; // nothing in its cache
+        for name in &names {
+            publish(&client.producer(name.as_str()).build().await.expect("opened"), 1).await; // loads the topic
+        }
+        // About as long as the drain, so that periodic work counts on both sides.
+        let before = sleep(Duration::from_secs(15));
+        alone.extend(publish_during("the 15 s before the drain", &live, before).await);
+        let begun = Instant::now();
+        // The consumers stand for another application, so they share no thread with the publisher.
+        let other =
+            Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("built");
+        let (servers, names) = (cluster.servers(), names.clone());
+        let drained = other.spawn(async move {
+            let client = Client::builder().server(&servers).build().await.expect("connected");
+            let each = |name| drain(client.clone(), name, subscription.clone(), count);
+            stream::iter(names).for_each_concurrent(8, each).await;
+        });
+        beside.extend(
+            publish_during("the drain", &live, async { drained.await.expect("drained") }).await,
+        );
+        other.shutdown_background();
+        let megabytes = (topics * count * size) as f64 / 1e6;
+        println!(
+            "{megabytes:.0} MB drained at {:.0} MB/s",
+            megabytes / begun.elapsed().as_secs_f64()
+        );
     }
-    publish_during("the 10 s before the drain", &live, sleep(Duration::from_secs(10))).await;
-    let begun = Instant::now();
-    // The consumers stand for another application, so they share no thread with the publisher.
-    let other = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("built");
-    let servers = cluster.servers();
-    let drained = other.spawn(async move {
-        let client = Client::builder().server(&servers).build().await.expect("connected");
-        stream::iter(names).for_each_concurrent(8, |name| drain(client.clone(), name, count)).await;
-    });
-    publish_during("the drain", &live, async { drained.await.expect("drained") }).await;
-    other.shutdown_background();
-    let megabytes = (topics * count * size) as f64 / 1e6;
-    println!("{megabytes:.0} MB drained at {:.0} MB/s", megabytes / begun.elapsed().as_secs_f64());
+    report("all times before a drain", &mut alone);
+    report("all drains", &mut beside);
 }
 
 async fn create(client: &Client, topic: &str) -> Producer {
@@ -83,8 +107,8 @@ async fn publish(producer: &Producer, size: u64) -> Duration {
     sent.elapsed()
 }
 
-async fn drain(client: Client, topic: String, count: u64) {
-    let consumer = client.consumer(topic.as_str(), "drain").start(Start::Earliest);
+async fn drain(client: Client, topic: String, subscription: String, count: u64) {
+    let consumer = client.consumer(topic.as_str(), subscription.as_str());
     let mut consumer = consumer.window(100_000, 64 << 20).build().await.expect("opened");
     for n in 1..=count {
         let message = consumer.next().await.expect("goes on").expect("delivered");
@@ -95,7 +119,7 @@ async fn drain(client: Client, topic: String, count: u64) {
 }
 
 /// Publishes 200 messages a second at random times until `work` ends, without waiting for receipts, and prints their latency.
-async fn publish_during(what: &str, producer: &Producer, work: impl Future) {
+async fn publish_during(what: &str, producer: &Producer, work: impl Future) -> Vec<Duration> {
     publish(producer, 1).await; // connects
     let (random, mut due) = (Random::from_seed(1), Instant::now());
     let ticks = stream::repeat(()).then(move |()| {
@@ -104,6 +128,11 @@ async fn publish_during(what: &str, producer: &Producer, work: impl Future) {
     });
     let sent = ticks.take_until(work).map(|()| publish(producer, 1_024));
     let mut latencies: Vec<Duration> = sent.buffer_unordered(10_000).collect().await;
+    report(what, &mut latencies);
+    latencies
+}
+
+fn report(what: &str, latencies: &mut [Duration]) {
     latencies.sort();
     let at = |percent: usize| latencies[(latencies.len() - 1) * percent / 100];
     println!("during {what}: p50 {:.1?}, p99 {:.1?}, max {:.1?}", at(50), at(99), at(100));

@@ -248,6 +248,15 @@ impl ManagedLedger {
         }
     }
 
+    /// Limits the size of a read behind the tail while the broker has publishers, who wait for a core until it is delivered (RD8).
+    /// For callers whose next read needs no round trip to a client.
+    #[must_use]
+    pub fn catch_up_read_bytes(&self, wanted: u64) -> u64 {
+        let burst = self.shared.resources.throttle.burst_bytes(tokio::time::Instant::now());
+        // A request to bookies then serves two reads.
+        burst.map_or(wanted, |burst| wanted.min(burst / 2))
+    }
+
     /// For a log whose readers hold publishes up: until it closes, they never wait for their turn (RD8).
     pub fn exempt_from_throttle(&self) {
         self.shared.view.is_unthrottled.store(true, Relaxed);

@@ -154,6 +154,18 @@ async fn a_drain_at_most_doubles_the_p99_of_publishers_and_has_full_speed_withou
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dispatcher_reads_a_backlog_in_small_parts_only_beside_publishers() {
+    let world = World::new().await;
+    let node = broker(&world, 64 * MIB);
+    let log = node.load().await;
+    publish(&log, 1).await;
+    assert_eq!(log.catch_up_read_bytes(2 * MIB), READ_BYTES as u64);
+    assert_eq!(log.catch_up_read_bytes(1_000), 1_000);
+    pass(0.3).await;
+    assert_eq!(log.catch_up_read_bytes(2 * MIB), 2 * MIB);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_throttle_follows_publishes_that_get_slower_and_faster_for_another_reason() {
     let scene = Scene::new().await;
     let test = async {

@@ -156,6 +156,9 @@ impl Dispatcher {
         }
         let bytes_max =
             if has_too_much { bytes_max.min(read_budget::READ_BYTES_MIN) } else { bytes_max };
+        let is_catching_up = batch_bytes > 0 && of == ReadOf::Fresh;
+        let bytes_max =
+            if is_catching_up { ledger.catch_up_read_bytes(bytes_max) } else { bytes_max };
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
         let (segment, marks) = (Arc::clone(&self.segment), self.marks.clone());
         let start = self.due_start;
