@@ -48,8 +48,7 @@ async fn publishers_beside_a_backlog() {
         let (admin, topic) = (client.admin(), topic_name(name).expect("a name"));
         for subscription in &subscriptions {
             let subscription = subscription.parse().expect("a name");
-            admin
-                .create_subscription(&topic, &subscription, Start::Earliest)
+            Box::pin(admin.create_subscription(&topic, &subscription, Start::Earliest))
                 .await
                 .expect("created");
         }
