@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, future::join_all, stream};
 use geminga_client::{Client, Message, Producer, Start, topic_name};
+use geminga_proto::names::SubscriptionName;
 use geminga_runtime::random::Random;
 use tokio::{
     runtime::Builder,
@@ -47,7 +48,7 @@ async fn publishers_beside_a_backlog() {
         producers.push(create(&client, name).await);
         let (admin, topic) = (client.admin(), topic_name(name).expect("a name"));
         for subscription in &subscriptions {
-            let subscription = subscription.parse().expect("a name");
+            let subscription = SubscriptionName::parse(subscription).expect("a name");
             Box::pin(admin.create_subscription(&topic, &subscription, Start::Earliest))
                 .await
                 .expect("created");
