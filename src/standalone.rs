@@ -26,8 +26,8 @@ use std::{
 
 use futures::future::join_all;
 use geminga_bookie::{
-    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS,
-    READ_THREADS,
+    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, Directory,
+    MAINTENANCE_THREADS, READ_THREADS,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::journal_file_bytes,
 };
@@ -44,7 +44,7 @@ use geminga_metadata::{
 };
 use geminga_runtime::{
     clock::{SharedClock, SystemClock},
-    disk::{Disk, RealDisk},
+    disk::Disk,
     io::Io,
     limits,
     random::Random,
@@ -406,7 +406,7 @@ async fn start_bookie(
     common: &Common<'_>,
 ) -> Result<Bookie, StartError> {
     let path = common.directory.join("bookies").join(number.to_string());
-    let opened = RealDisk::open(&path).and_then(|disk| disk.space().map(|space| (disk, space)));
+    let opened = Directory::open(&path).and_then(|disk| disk.space().map(|space| (disk, space)));
     let (disk, space) =
         opened.map_err(|source| StartError::Directory { directory: path, source })?;
     let metrics = common.registry.with(|registry| {

@@ -22,9 +22,10 @@
 
 // The layers, from the bottom up. A module may use only modules of lower layers, which `broker/core/src/layers.rs` checks.
 
-// Values, settings, metrics and test hooks.
+// Values, settings, metrics, the data directory and test hooks.
 pub mod config;
 pub mod crash_points;
+mod directory;
 mod gc_judge;
 #[cfg(test)]
 mod hooked_disk;
@@ -82,6 +83,7 @@ pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
 pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
 pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER, is_new};
+pub use directory::Directory;
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};
 pub use newer::Newer;
 pub use start::{BookieParts, StartError};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use geminga_bookie::{
-    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError,
+    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError, Directory,
     MAINTENANCE_THREADS, READ_THREADS, StartError,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::journal_file_bytes,
@@ -20,11 +20,7 @@ use geminga_ledger::{
     bookie_rpc::serve::{ServeConfig, serve},
 };
 use geminga_metadata::{Cluster, LeaseStatus, SharedStore, keys};
-use geminga_runtime::{
-    disk::{Disk, RealDisk},
-    io::Io,
-    tls,
-};
+use geminga_runtime::{disk::Disk, io::Io, tls};
 use tokio::{net::TcpListener, time::sleep};
 
 use super::{
@@ -163,7 +159,8 @@ fn parts(
     mut config: BookieConfig,
     metrics: BookieMetrics,
 ) -> Result<BookieParts, Missing> {
-    let opened = RealDisk::open(directory).and_then(|disk| disk.space().map(|space| (disk, space)));
+    let opened =
+        Directory::open(directory).and_then(|disk| disk.space().map(|space| (disk, space)));
     let (disk, space) = opened.map_err(|error| {
         let why = format!("the data directory {} cannot be used: {error}", directory.display());
         match error.kind() {
