@@ -78,6 +78,10 @@ impl UnsentAccount {
         }
     }
 
+    pub(crate) fn tenant(&self) -> Tenant {
+        self.0.lock().charge.tenant()
+    }
+
     pub(crate) fn count_for_named(&self, tenant: &str, shares: &Shares) {
         if !self.0.lock().charge.is_for(tenant) {
             self.count_for(&shares.of(tenant));

@@ -85,7 +85,7 @@ impl AnswerMemory {
             return Self::for_pull(context, connection, deliveries).await;
         }
         let give_up = async { sleep(peek_wait_max(context)).await };
-        Self::take(context, connection, deliveries, give_up).await
+        Self::take(context, connection, &connection.tenant(), deliveries, give_up).await
     }
 
     /// A pull may wait long for messages, so it has reserved nothing. Its batches count as unsent while it waits here, and it gives
@@ -98,9 +98,18 @@ impl AnswerMemory {
         connection: &Connection,
         deliveries: &[Delivery],
     ) -> Result<Self, Refusal> {
+        Self::for_pull_of(context, connection, &connection.tenant(), deliveries).await
+    }
+
+    /// As [`Self::for_pull`], on a connection whose unsent bytes count for this tenant.
+    pub(crate) async fn for_pull_of(
+        context: &Context,
+        connection: &Connection,
+        tenant: &Tenant,
+        deliveries: &[Delivery],
+    ) -> Result<Self, Refusal> {
         let give_up = async {
             let (_, bytes) = delivered(deliveries);
-            let tenant = connection.tenant();
             let _waiting = tenant.charge_bytes(Pool::UnsentBytes, bytes);
             let has_too_much = async {
                 sleep(2 * WRITTEN_CHECK).await;
@@ -110,22 +119,23 @@ impl AnswerMemory {
             };
             let _either = timeout(context.config.limits.busy_after, has_too_much).await;
         };
-        Self::take(context, connection, deliveries, give_up).await
+        Self::take(context, connection, tenant, deliveries, give_up).await
     }
 
     async fn take(
         context: &Context,
         connection: &Connection,
+        tenant: &Tenant,
         deliveries: &[Delivery],
         give_up: impl Future<Output = ()>,
     ) -> Result<Self, Refusal> {
         let bytes: u64 = deliveries.iter().map(converted_bytes).sum();
-        if bytes == 0 || !(is_large(bytes) || must_catch_up(connection)) {
+        if bytes == 0 || !(is_large(bytes) || must_catch_up(tenant, connection)) {
             return Ok(Self(None));
         }
         // Callers decode only as many batches as fit one response.
         let bytes = COPIES * bytes.min(context.config.limits.frame_bytes_max() as u64);
-        let tenant = connection.tenant().in_every_mode();
+        let tenant = tenant.clone().in_every_mode();
         tokio::select! {
             biased;
             share = tenant.take(Pool::AnswerBytes, bytes) => {
@@ -146,9 +156,8 @@ impl Drop for AnswerMemory {
             && share.tenant().has_too_much_unsent()
         {
             tasks.spawn("unwritten answer", async move {
-                let _share = share;
                 sleep(WRITTEN_CHECK).await;
-                while must_catch_up(&connection) {
+                while must_catch_up(share.tenant(), &connection) {
                     sleep(WRITTEN_CHECK).await;
                 }
             });
@@ -156,8 +165,8 @@ impl Drop for AnswerMemory {
     }
 }
 
-fn must_catch_up(connection: &Connection) -> bool {
-    connection.tenant().has_too_much_unsent() && connection.unsent().is_client_behind()
+fn must_catch_up(tenant: &Tenant, connection: &Connection) -> bool {
+    tenant.has_too_much_unsent() && connection.unsent().is_client_behind()
 }
 
 fn converted_bytes(delivery: &Delivery) -> u64 {

@@ -11,7 +11,7 @@ use super::{
     rest::Rest,
     *,
 };
-use crate::harness::eventually;
+use crate::{harness::eventually, remoting::adapter::RocketMq as Remoting};
 
 const PART_BYTES: u64 = 200_000;
 
@@ -130,6 +130,37 @@ pub(super) async fn stalled_consumers_are_charged_and_are_closed_during_the_alar
     })
     .await;
     assert_eq!(quiet.publish(QUIET, "x").await, Ok(1));
+}
+
+#[tokio::test]
+async fn during_the_alarm_unread_remoting_pulls_hold_back_further_copies_of_a_cached_message() {
+    let alarm = MemoryAlarm::default();
+    let cluster = one_broker::<Remoting>(|config| {
+        small_parts(config, &alarm);
+        config.limits.parts.stall_max = 3 * TIMEOUT;
+    })
+    .await;
+    // More than the sockets buffer.
+    let (broker, value) = (cluster.broker(), "x".repeat(5_000_000));
+    let mut producer = admin::<Grpc>(broker).await;
+    for value in [&value, &value, &value, "small"] {
+        producer.publish(FIRST, value).await.expect("stored");
+    }
+    alarm.set(true);
+    let to = Subscription { topic: TOPIC, name: "s".into(), is_typed: false };
+    let (mut reader, mut stalled) = (admin::<Remoting>(broker).await, Vec::new());
+    while reader.read(FIRST, 0).await.err() != Some(Refused::Retriable) {
+        assert!(stalled.len() < 16, "{} bytes are unsent", unsent_bytes(&cluster));
+        let mut client = admin::<Remoting>(broker).await;
+        client.stall(&cluster, &to).await.expect("sent");
+        stalled.push(client);
+    }
+    assert_eq!(reader.read(FIRST, 3).await, Ok("small".to_owned()));
+    drop(stalled);
+    eventually("it is answered", async || {
+        admin::<Remoting>(broker).await.read(FIRST, 0).await.as_ref() == Ok(&value)
+    })
+    .await;
 }
 
 #[tokio::test]

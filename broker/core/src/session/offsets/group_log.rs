@@ -36,7 +36,7 @@ use crate::{
     messages::{self, Outgoing},
     relay::{self, ends},
     session::{Routed, Session},
-    subscription::store_dead_letters,
+    subscription::{AnswerMemory, Charged, store_dead_letters},
 };
 
 /// The feature level since which every owner serves these calls.
@@ -230,6 +230,22 @@ impl GroupLog {
         crate::default_retention::note_use(&session.shared, &self.topic).await;
         let caller = (!self.granted.is_empty()).then_some(&session.connection);
         session.counted(relay::ask_for(&session.shared, caller, self.id, call).await)
+    }
+
+    /// Waits for the memory to convert a read into an answer.
+    ///
+    /// # Errors
+    /// BUSY.
+    #[boxed]
+    pub async fn reserve_answer(&self, read: &LogRead) -> Result<Charged<()>, Refusal> {
+        let (session, tenant) = (&self.session, self.session.connection.unsent().tenant());
+        let memory = AnswerMemory::for_pull_of(
+            &session.shared,
+            &session.connection,
+            &tenant,
+            &read.deliveries,
+        );
+        Ok(session.counted(memory.await)?.holding(()))
     }
 
     /// Counts messages that go to the client.

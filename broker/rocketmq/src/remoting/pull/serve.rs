@@ -119,8 +119,8 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
             let is_useful = |kept: &Ahead| {
                 !kept.is_empty() || (is_first && wait_ms > 0 && offset >= kept.read.stable_offset)
             };
-            let mut ahead = match queue.take_ahead(log, offset).filter(is_useful) {
-                Some(kept) => kept,
+            let (mut ahead, _memory) = match queue.take_ahead(log, offset).filter(is_useful) {
+                Some(kept) => (kept, None),
                 None => {
                     let reason = if is_pushed { ReadFor::Forward } else { ReadFor::Seeking };
                     let read = log.read(offset, messages_max, reason).await?;
@@ -131,7 +131,8 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
                     if read.has_no_offset {
                         log.commit(offset, true).await?;
                     }
-                    Ahead::new(read)
+                    let memory = log.reserve_answer(&read).await?;
+                    (Ahead::new(read), Some(memory))
                 }
             };
             if let Some(commit) = commit.take().filter(|_| log.subscription().is_some()) {
