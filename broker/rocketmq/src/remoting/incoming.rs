@@ -147,8 +147,10 @@ impl Incoming {
         let kind = if has_body { RequestKind::Publish } else { RequestKind::Control };
         let requests = (has_body || lengths.frame > SMALL_BYTES).then_some(&self.requests);
         let bytes = lengths.frame as u64 + REQUEST_BYTES;
-        self.asked = (kind, bytes);
         let own_bytes = bytes.min(CONNECTION_BYTES / 2);
+        // Within a connection's allowance, nothing else counts a send's copy in its batch, or the rest of its read buffer.
+        let bytes = bytes + if has_body { 2 * lengths.frame.min(READ_BYTES) as u64 } else { 0 };
+        self.asked = (kind, bytes);
         if self.reserving.is_none()
             && let Some(of_connection) = self.budget.try_acquire(own_bytes)
         {

@@ -36,7 +36,11 @@ struct Queues {
 }
 
 #[derive(Default)]
-pub(super) struct Queue(Mutex<State>);
+pub(super) struct Queue {
+    state: Mutex<State>,
+    /// Held from a read to its answer, so that each pull sees the unwritten answers before it.
+    pub(super) turn: tokio::sync::Mutex<()>,
+}
 
 #[derive(Default)]
 struct State {
@@ -83,12 +87,12 @@ impl OfClient {
 
 impl Queue {
     pub(super) fn has_left(&self) -> bool {
-        self.0.lock().has_left
+        self.state.lock().has_left
     }
 
     /// The time since which every pull has found members with other filters.
     pub(super) fn disagrees_since_ms(&self, disagrees: bool, now_ms: u64) -> u64 {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let since_ms = state.disagrees_since_ms.unwrap_or(now_ms);
         state.disagrees_since_ms = disagrees.then_some(since_ms);
         since_ms
@@ -96,7 +100,7 @@ impl Queue {
 
     /// The rest of the last read, if it continues at this offset.
     pub(super) fn take_ahead(&self, log: &GroupLog, offset: u64) -> Option<Ahead> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.charge = ByteCharge::default();
         let (of, ahead) = state.ahead.take()?;
         (of == source(log) && ahead.next_offset() == offset).then_some(ahead)
@@ -106,7 +110,7 @@ impl Queue {
     pub(super) fn keep_ahead(&self, request: &Request, log: &GroupLog, mut ahead: Ahead) {
         let (bytes, mut charge) = (ahead.shrink(), ByteCharge::default());
         if bytes == 0 || request.session.charge_optional(&mut charge, bytes) {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             (state.ahead, state.charge) = (Some((source(log), ahead)), charge);
         }
     }
@@ -115,7 +119,7 @@ impl Queue {
     pub(super) async fn attend(&self, request: &Request, log: &GroupLog) -> Result<(), Failure> {
         let Some(subscription) = log.subscription() else { return Ok(()) };
         {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             let is_recent = |(_, id, at): (SegmentId, SubscriptionId, Instant)| {
                 id == subscription.id && at.elapsed() < ATTEND_EVERY
             };
@@ -128,7 +132,7 @@ impl Queue {
         if request.core().announce_presence(readers, TELL_MAX).await != Some(true) {
             return Ok(());
         }
-        self.0.lock().attended = None;
+        self.state.lock().attended = None;
         let message = format!(
             "subscription {} has consumers of another protocol, such as RocketMQ's gRPC clients; this member takes over once they have left",
             subscription.name
@@ -138,7 +142,7 @@ impl Queue {
 
     /// Stores the offset in the background. A failure costs nothing, since clients also commit every few seconds.
     pub(super) fn commit_soon(self: &Arc<Self>, request: &Request, log: &GroupLog, offset: u64) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if std::mem::replace(&mut state.offset, offset) == offset {
             return;
         }
@@ -157,7 +161,7 @@ impl Queue {
     /// False if there was nothing to store.
     async fn commit(&self) -> bool {
         let (log, offset) = {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             state.is_committing = state.uncommitted.is_some();
             (state.uncommitted.clone(), state.offset)
         };
@@ -165,7 +169,7 @@ impl Queue {
         if let Err(refusal) = log.commit(offset, true).await {
             tracing::debug!(topic = %log.topic().name, offset, %refusal, "failed to store the offset of a RocketMQ pull");
         }
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.offset == offset {
             state.uncommitted = None;
         }
@@ -193,7 +197,7 @@ pub(crate) async fn left(client: &Arc<Client>, group: Option<&GroupName>) {
     });
     let (mut commits, mut readers) = (Vec::new(), Vec::new());
     for queue in &queues {
-        let mut state = queue.0.lock();
+        let mut state = queue.state.lock();
         state.has_left = true;
         readers.extend(state.attended.map(|(segment, id, _)| (segment, id, presence(client, 0))));
         commits.push(queue.commit());

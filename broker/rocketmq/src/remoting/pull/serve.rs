@@ -96,8 +96,10 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
     let commit: i64 = if flags & COMMITS == 0 { -1 } else { request.parse("commitOffset")? };
     let mut commit = u64::try_from(commit).ok();
     let messages_max = request.parse::<u32>("maxMsgNums")?.clamp(1, MESSAGES_MAX);
-    let (mut queue, mut last) = (None, LogRead::default());
+    let (queue, mut last) = (&request.client.pull.queue(request, &target), LogRead::default());
+    let mut is_new = true;
     loop {
+        let turn = queue.turn.lock().await;
         request.client.until_writable().await;
         // Grants and filters may change during a wait.
         let subscribed = target.subscribed(request);
@@ -105,8 +107,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
             Some(found) if found.is_broadcast => log.without_subscription(),
             _ => log,
         });
-        let (is_first, mut pause_ms) = (queue.is_none(), LOOK_AGAIN_MS);
-        let queue = queue.get_or_insert_with(|| request.client.pull.queue(request, &target));
+        let (is_first, mut pause_ms) = (std::mem::take(&mut is_new), LOOK_AGAIN_MS);
         if queue.has_left() {
             break;
         }
@@ -164,6 +165,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
                 return Ok(answer(Code::PullRetryImmediately, next, &last));
             }
         }
+        drop(turn);
         if Instant::now() >= deadline {
             break;
         }
