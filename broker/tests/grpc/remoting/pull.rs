@@ -350,8 +350,10 @@ async fn pulls_that_read_at_the_same_time_are_answered_only_as_their_client_read
     slow.queue = pair.segment_of_other(TOPIC).await;
     slow.remote.ok(slow.asking(code::SEND_MESSAGE, "t").with_body("x".repeat(1 << 20))).await;
     let (pull, mut waiting) = (slow.pulling("t", 0, 4), Vec::new());
-    for _ in 0..40 {
-        waiting.push(slow.remote.start(pull.clone()).await);
+    // The pulls of one group would read in turn.
+    for group in 0..40 {
+        let pull = pull.clone().with("consumerGroup", format!("g{group}"));
+        waiting.push(slow.remote.start(pull).await);
     }
     // These reads share the connection to the owner with the earlier ones.
     let mut other = Remote::to(cluster.broker()).await;
@@ -362,6 +364,36 @@ async fn pulls_that_read_at_the_same_time_are_answered_only_as_their_client_read
     assert!((3..35).contains(&answered), "{answered}");
     for opaque in waiting {
         assert_eq!(slow.remote.answer(opaque).await.code, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_pull_gets_nothing_after_its_member_has_left_even_without_memory_for_groups() {
+    let cluster = Cluster::start_with(|config| {
+        listening(config);
+        config.limits.groups_bytes_max = 0;
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let mut member = Member::of(cluster.broker(), "g").await;
+    let waiting = member.remote.start(member.pulling("t", 0, 6)).await;
+    // Its turn comes when the first one waits.
+    let second = member.remote.call(member.pulling("t", 0, 4)).await;
+    assert_eq!(outcome(&second), nothing(Code::PullNotFound, 0));
+    member.leave("id").await;
+    send(&cluster, "a").await;
+    assert_eq!(outcome(&member.remote.answer(waiting).await), nothing(Code::PullNotFound, 0));
+}
+
+#[tokio::test]
+async fn a_refused_pull_keeps_no_memory() {
+    let (cluster, _) = started().await;
+    let mut member = Member::of(cluster.broker(), "g").await;
+    let is_charge = |line: &str| line.contains(r#"kind="groups""#) && !line.ends_with(" 0");
+    for (topic, is_served) in [("missing", false), ("t", true)] {
+        let answer = member.remote.call(member.pulling(topic, 0, 4)).await;
+        assert_eq!(answer.code == Code::PullNotFound as i32, is_served, "{answer:?}");
+        assert_eq!(cluster.registry.encode().lines().any(is_charge), is_served);
     }
 }
 

@@ -18,7 +18,7 @@ const TELL_MAX: Duration = Duration::from_secs(1);
 /// Of the offsets that come with pulls, the last one in this time is stored.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 const FORGET_AFTER: Duration = Duration::from_secs(30);
-/// The memory for a queue's state. If its tenant has none left, the state lasts for one request.
+/// The memory for a queue's state. If its tenant has none left, the state lasts only while it has pulls, whose charges cover it.
 const QUEUE_BYTES: u64 = 1_024;
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ pub(crate) struct OfClient {
 #[derive(Default)]
 struct Queues {
     /// Each with whether it was used since the last sweep.
-    all: BTreeMap<Target, (Arc<Queue>, bool, ByteCharge)>,
+    all: BTreeMap<Target, (Arc<Queue>, bool)>,
     swept_at: Option<Instant>,
 }
 
@@ -42,8 +42,18 @@ pub(super) struct Queue {
     pub(super) turn: tokio::sync::Mutex<()>,
 }
 
+/// A pull's hold on its queue. Meanwhile other pulls, and the member's leaving, find the same state.
+pub(super) struct InUse<'a> {
+    of: &'a OfClient,
+    target: &'a Target,
+    pub(super) queue: Arc<Queue>,
+}
+
 #[derive(Default)]
 struct State {
+    pulls: usize,
+    /// With this charge, the state outlasts its pulls.
+    kept: Option<ByteCharge>,
     ahead: Option<(Source, Ahead)>,
     charge: ByteCharge,
     attended: Option<(SegmentId, SubscriptionId, Instant)>,
@@ -67,25 +77,47 @@ impl OfClient {
         let (mut queues, now) = (self.queues.lock(), Instant::now());
         if queues.swept_at.is_none_or(|at| at + FORGET_AFTER <= now) {
             queues.swept_at = Some(now);
-            queues.all.retain(|_, (_, is_used, _)| std::mem::take(is_used));
+            queues.all.retain(|_, (queue, is_used)| {
+                std::mem::take(is_used) || queue.state.lock().pulls > 0
+            });
         }
-        let (queue, is_used, _) = queues.all.get_mut(target)?;
+        let (queue, is_used) = queues.all.get_mut(target)?;
         *is_used = true;
         Some(Arc::clone(queue))
     }
 
-    pub(super) fn queue(&self, request: &Request, target: &Target) -> Arc<Queue> {
-        self.known(target).unwrap_or_else(|| {
-            let (queue, mut charge) = (Arc::<Queue>::default(), ByteCharge::default());
-            if request.session.charge_optional(&mut charge, QUEUE_BYTES) {
-                self.queues.lock().all.insert(target.clone(), (Arc::clone(&queue), true, charge));
-            }
+    pub(super) fn enter<'a>(&'a self, target: &'a Target) -> InUse<'a> {
+        let queue = self.known(target).unwrap_or_else(|| {
+            let queue = Arc::<Queue>::default();
+            self.queues.lock().all.insert(target.clone(), (Arc::clone(&queue), true));
             queue
-        })
+        });
+        queue.state.lock().pulls += 1;
+        InUse { of: self, target, queue }
+    }
+}
+
+impl Drop for InUse<'_> {
+    fn drop(&mut self) {
+        let mut state = self.queue.state.lock();
+        state.pulls -= 1;
+        // After the member has left, the entry is that of a later one.
+        if state.pulls == 0 && state.kept.is_none() && !state.has_left {
+            drop(state);
+            self.of.queues.lock().all.remove(self.target);
+        }
     }
 }
 
 impl Queue {
+    /// Keeps the state for later pulls if the tenant has the memory. The request must be authorized.
+    pub(super) fn keep(&self, request: &Request) {
+        let (mut state, mut charge) = (self.state.lock(), ByteCharge::default());
+        if state.kept.is_none() && request.session.charge_optional(&mut charge, QUEUE_BYTES) {
+            state.kept = Some(charge);
+        }
+    }
+
     pub(super) fn has_left(&self) -> bool {
         self.state.lock().has_left
     }
@@ -190,7 +222,7 @@ fn presence(client: &Client, valid_ms: u32) -> Presence {
 /// Stores the last offsets of a client that has left this group or all, and ends its presence.
 pub(crate) async fn left(client: &Arc<Client>, group: Option<&GroupName>) {
     let mut queues: Vec<Arc<Queue>> = Vec::new();
-    client.pull.queues.lock().all.retain(|target, (queue, ..)| {
+    client.pull.queues.lock().all.retain(|target, (queue, _)| {
         let is_left = group.is_none_or(|group| *group == target.group);
         queues.extend(is_left.then(|| Arc::clone(queue)));
         !is_left

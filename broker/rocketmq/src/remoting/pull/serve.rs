@@ -96,7 +96,8 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
     let commit: i64 = if flags & COMMITS == 0 { -1 } else { request.parse("commitOffset")? };
     let mut commit = u64::try_from(commit).ok();
     let messages_max = request.parse::<u32>("maxMsgNums")?.clamp(1, MESSAGES_MAX);
-    let (queue, mut last) = (&request.client.pull.queue(request, &target), LogRead::default());
+    let in_use = request.client.pull.enter(&target);
+    let (queue, mut last) = (&in_use.queue, LogRead::default());
     let mut is_new = true;
     loop {
         let turn = queue.turn.lock().await;
@@ -113,6 +114,7 @@ pub(crate) async fn pull(request: &Request) -> Result<Response, Failure> {
         }
         if let Some(log) = &log {
             check_type(log)?;
+            queue.keep(request);
             let is_pushed = target.is_pushed(subscribed.as_deref());
             let own = own_filter(&target, sent.as_ref(), subscribed.as_deref())?;
             queue.attend(request, log).await?;
