@@ -83,7 +83,8 @@ impl Client {
         let deadline = Instant::now() + within;
         loop {
             connections.find_server(deadline).await;
-            let confirmed = timeout_at(deadline, connections.confirm_schemas(&topic)).await;
+            let confirmed =
+                timeout_at(deadline, connections.confirm_schemas(&topic, message.as_ref())).await;
             let confirmed = confirmed.map_err(|_| Error::NotSent { within, trouble: None })?;
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = as_millis(left).max(1);
@@ -198,7 +199,7 @@ impl Replier {
         loop {
             let (mut client, _slot) = self.connections.messages();
             let sending = async {
-                self.connections.confirm_schemas(&call.topic).await?;
+                self.connections.confirm_schemas(&call.topic, call.messages.first()).await?;
                 client.send(call.clone()).await
             };
             let error = match timeout_at(deadline, sending).await {

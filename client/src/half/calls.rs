@@ -48,7 +48,8 @@ impl Calls {
         let prepared = self.retried(|mut client, limit| {
             let request = timed(request.clone(), limit);
             async move {
-                self.parts.connections.confirm_schemas(&self.topic).await?;
+                let message = request.get_ref().message.as_ref();
+                self.parts.connections.confirm_schemas(&self.topic, message).await?;
                 client.prepare(request).await
             }
         });

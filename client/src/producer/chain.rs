@@ -187,6 +187,12 @@ impl<T> Chain<T> {
         self.links.get(self.first_unsent())
     }
 
+    /// The batch that [`Self::sendable`] has returned.
+    pub(crate) fn sendable_mut(&mut self) -> Option<&mut Link<T>> {
+        let at = self.first_unsent();
+        self.links.get_mut(at)
+    }
+
     /// Removes the batch that [`Self::sendable`] returns. Its sequences are skipped.
     pub(crate) fn skip(&mut self) -> Option<Link<T>> {
         self.links.remove(self.first_unsent())

@@ -1,5 +1,7 @@
 //! A sealed batch: its wire content, and the callers waiting for its receipt. Pure.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use geminga_proto::{
     index::NO_TTL,
@@ -23,6 +25,7 @@ use crate::{
     codec::{Compression, compress, put_record, read_record, record_len},
     error::Error,
     message::{Level, MessageId, Receipt},
+    record::Record,
 };
 
 const OWN: &str = "this producer encoded the batch";
@@ -214,6 +217,37 @@ pub(super) fn isolate(
         content.waiters.fail_one(invalid, &outcome(link.uncertain, error));
     }
     true
+}
+
+/// Fails the messages of the next batch that `refuse` has an error for, and returns the first error. A batch of numbered messages
+/// or of a transaction fails as a whole.
+pub(super) fn withhold(
+    chain: &mut Chain<Content>,
+    refuse: impl Fn(&Record) -> Option<Error>,
+    compression: Compression,
+) -> Option<Error> {
+    let link = chain.sendable_mut()?;
+    let content = &mut link.content;
+    let (count, payload) = (content.waiters.len() as u32, content.payload.clone());
+    let mut records =
+        Records::open(content.codec, content.uncompressed, count, payload).expect(OWN);
+    let mut refused = BTreeMap::<u32, Error>::new();
+    for at in 0..count {
+        let record = read_record(records.read_bytes().ok().flatten().expect(OWN)).expect(OWN);
+        refused.extend(refuse(&record).map(|error| (at, error)));
+    }
+    let first = refused.values().next()?.clone();
+    let is_whole = content.waiters.txn_id().is_some() || !content.sequences.is_empty();
+    if is_whole || refused.len() == content.waiters.len() {
+        fail_link(chain.skip()?, &first);
+    } else {
+        content.retain(&|at| !refused.contains_key(&at), compression);
+        content.has_shrunk = true;
+        for (at, error) in refused.iter().rev() {
+            content.waiters.fail_one(*at, &outcome(link.uncertain, error));
+        }
+    }
+    Some(first)
 }
 
 /// Seals a batch and appends it to the chain. A batch with explicit sequences may be stored already, or be refused; it is then

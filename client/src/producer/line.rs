@@ -31,7 +31,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A live server may withhold answers or credit for a reason, such as a rate limit, but not for longer than this.
 const OWED_MAX: Duration = Duration::from_secs(120);
-/// A stream that reported too low a feature level this long ago is replaced.
+/// A stream of this age is replaced if a message fails by its feature level, or by a lost schema.
 const LEVEL_AGE_MAX: Duration = Duration::from_secs(10);
 /// No producer reaches this sequence by counting messages.
 const SEQUENCE_END: u64 = 1 << 62;
@@ -158,10 +158,15 @@ impl OpenLine {
             return drops_headers.then(|| Error::refused(Reason::InvalidRequest, NEEDS_UPGRADE));
         }
         // The cluster's level may have risen since, and only a new stream reports it.
+        self.renew(now);
+        Some(Error::needs_upgrade("a priority or a TTL"))
+    }
+
+    /// Leaves for a new stream, unless this one is new.
+    pub(super) fn renew(&mut self, now: Instant) {
         if now >= self.opened_at + LEVEL_AGE_MAX {
             self.leave_by.get_or_insert(now + LEVEL_AGE_MAX);
         }
-        Some(Error::needs_upgrade("a priority or a TTL"))
     }
 
     /// The time at which the stream was opened.

@@ -28,6 +28,7 @@ use crate::{
     error::{Error, because},
     heartbeat::Interval,
     layout::LayoutWatch,
+    record::Record,
     way::Way,
 };
 
@@ -469,6 +470,22 @@ impl SegmentStream {
             }
             if !line.has_capacity() {
                 return true;
+            }
+            let schemas = self.connections.held_schemas();
+            if schemas.has_lost() {
+                let topic = self.topic.to_string();
+                let refuse = |record: &Record| {
+                    let words = schemas.refuse(&topic, record)?;
+                    Some(Error::refused(Reason::SchemaNotFound, words))
+                };
+                if let Some(error) =
+                    content::withhold(&mut self.chain, refuse, self.settings.compression)
+                {
+                    line.renew(now); // a new stream asks the cluster again
+                    self.lane.wake.notify(); // the next turn leaves
+                    self.on_left_out(&error);
+                    continue;
+                }
             }
             self.follows_invalid = false;
             let Some((prev, link)) = self.chain.send() else { return false };

@@ -177,12 +177,7 @@ impl Schemas {
         if let Some(schema) = cached {
             return Ok(schema);
         }
-        let mut request =
-            pb::GetSchemaRequest { namespace: self.namespace.clone(), ..Default::default() };
-        match &name {
-            Name::Id(id) => request.id = *id,
-            Name::Guid(guid) => request.guid.clone_from(guid),
-        }
+        let request = get_request(&self.namespace, &name);
         let schema = Arc::new(call!(self, get, request)?);
         let mut cache = self.cache.lock();
         if cache.len() >= CACHED_MAX {
@@ -352,6 +347,16 @@ impl Schemas {
     fn names(&self, subject: &str) -> (String, String) {
         (self.namespace.clone(), subject.to_owned())
     }
+}
+
+fn get_request(namespace: &str, name: &Name) -> pb::GetSchemaRequest {
+    let mut request =
+        pb::GetSchemaRequest { namespace: namespace.to_owned(), ..Default::default() };
+    match name {
+        Name::Id(id) => request.id = *id,
+        Name::Guid(guid) => request.guid.clone_from(guid),
+    }
+    request
 }
 
 /// A message that was serialized twice has two headers of this name, and the last one holds.

@@ -263,6 +263,7 @@ rows! {
         a_switch_is_followed_through_a_list_of_both_clusters + thin,
         a_forced_promotion_is_followed_by_clients_that_were_ahead_of_the_copy + thin,
         a_schema_that_a_forced_promotion_lost_is_registered_again_under_its_id,
+        a_message_whose_lost_schema_is_refused_is_not_published,
     }
     Cluster handlers {
         a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, ops::Range};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{
@@ -239,4 +239,49 @@ pub(super) async fn a_schema_that_a_forced_promotion_lost_is_registered_again_un
         sdk.ask(op, message).ok().await;
         assert_eq!(latest(op).ok().await["schema_id"], framed["schema_id"], "{op}");
     }
+}
+
+pub(super) async fn a_message_whose_lost_schema_is_refused_is_not_published(language: Language) {
+    let (east, west) = pair().await;
+    let balancer = Host::before(&east.server.address).await;
+    let servers = format!("http://{}", balancer.address);
+    let queue = Queue::at(language, servers, 1, json!({"type": "key_shared"})).await;
+    queue.publish(0..1, 1).await;
+    west.has_copied(1).await;
+    east.link.set_frozen(true);
+    let sdk = Sdk::at(language, &balancer.address).await;
+    let registry = sdk.open("schemas", json!({"namespace": NAMESPACE})).await;
+    let frame = |subject: &str, text: &str| {
+        let schema = json!({"registry": registry, "subject": subject, "type": "avro", "text": text, "value": encode("2")});
+        sdk.ask("frame", schema)
+    };
+    let lost = frame("locked", r#""int""#).ok().await;
+    // One subject will refuse this schema, but the other one brings it to the cluster.
+    frame("free", r#""long""#).ok().await;
+    let kept = frame("locked", r#""long""#).ok().await;
+    west.run(&["mirror", "promote", "dr", "--force", "-y"]).await;
+    west.run(&["schema", "config", "locked", "--mode", "readonly"]).await;
+    balancer.lead_to(&west.server.address);
+    drop(east);
+
+    // The first message is queued before the client knows of the loss.
+    let producer = sdk.open("producer", json!({"topic": TOPIC})).await;
+    let send =
+        |framed: &Value| sdk.ask("send", json!({"producer": producer, "value": framed["value"]}));
+    let [first, second, third, fourth] = [&lost, &kept, &lost, &kept].map(send);
+    assert_eq!(first.reason().await, "SCHEMA_NOT_FOUND");
+    let offset = second.ok().await["offset"].as_u64().expect("an offset");
+    assert_eq!(third.reason().await, "SCHEMA_NOT_FOUND");
+    assert_eq!(fourth.ok().await["offset"], offset + 1);
+    assert_eq!(send(&lost).reason().await, "SCHEMA_NOT_FOUND");
+    let half = sdk.open("half_producer", json!({"topic": TOPIC})).await;
+    let prepare =
+        |framed: &Value| sdk.ask("prepare", json!({"half": half, "value": framed["value"]}));
+    prepare(&kept).ok().await;
+    assert_eq!(prepare(&lost).reason().await, "SCHEMA_NOT_FOUND");
+
+    west.run(&["schema", "config", "locked", "--mode", "readwrite"]).await;
+    prepare(&lost).ok().await;
+    send(&lost).ok().await;
+    assert_eq!(frame("locked", r#""int""#).ok().await["schema_id"], lost["schema_id"]);
 }
