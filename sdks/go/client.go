@@ -81,7 +81,6 @@ func NewClient(servers string, options *Options) (*Client, error) {
 	if c.log == nil {
 		c.log = slog.Default()
 	}
-	c.pool.schemas.log = c.log
 	if c.heartbeat != 0 {
 		c.heartbeat = min(max(c.heartbeat, time.Second), 24*time.Hour)
 	}

@@ -22,13 +22,45 @@ func (s *publishing) removeInvalid(refused *pb.BatchRefused, err *Error) bool {
 	if b.txn != nil || b.count() == 1 || *refused.Record >= uint32(b.count()) {
 		return false
 	}
+	s.failOne(b, int(*refused.Record), err)
+	return true
+}
+
+func (s *publishing) failOne(b *batch, place int, err *Error) {
 	s.log.Warn("messages failed", "messages", 1, "error", err)
 	if b.uncertain {
 		err = failure(ErrIndeterminate, "%s", err.words())
 	}
-	b.remove(int(*refused.Record), s.producer.options.Compression)
-	b.outcome.invalid = append(b.outcome.invalid, invalidMessage{int(*refused.Record), err})
-	return true
+	b.remove(place, s.producer.options.Compression)
+	b.outcome.invalid = append(b.outcome.invalid, invalidMessage{place, err})
+}
+
+// withhold fails the messages of the next batch that name a lost schema, and reports whether it had any. A transaction's batch fails
+// as a whole.
+func (s *publishing) withhold() bool {
+	schemas := &s.life.client.pool.schemas
+	if !schemas.hasLost() {
+		return false
+	}
+	at := len(s.chain.batches) - s.chain.unsent()
+	b := s.chain.batches[at]
+	rest, _ := decompress(b.codec, uint32(b.plainBytes), b.payload) // this producer encoded it, so nothing here can fail
+	var refused []invalidMessage
+	for place := range b.count() {
+		var record []byte
+		record, rest, _ = nextRecord(rest)
+		if err := schemas.refuse(s.watch.topic, b.message(place, record)); err != nil {
+			refused = append(refused, invalidMessage{place, err})
+		}
+	}
+	if len(refused) > 0 && (b.txn != nil || len(refused) == b.count()) {
+		s.fail(refused[0].err, s.chain.remove(at))
+		return true
+	}
+	for _, one := range slices.Backward(refused) {
+		s.failOne(b, one.place, one.err)
+	}
+	return len(refused) > 0
 }
 
 // remove makes a new payload and index, since the connection of a broken stream may still read the old ones. The sequences stay.

@@ -175,6 +175,13 @@ func (s *publishing) pump(now instant) {
 			s.answer(b, Receipt{}, b.txn.failureNow())
 			continue
 		}
+		if s.withhold() {
+			if now.since(s.since) >= levelAgeMax { // a new stream asks the cluster again
+				s.leaveBy = now.add(levelAgeMax)
+				s.lookAlive(now)
+			}
+			continue
+		}
 		b, prev := s.chain.send()
 		txn := ""
 		if b.txn != nil {

@@ -19,7 +19,7 @@ const schemasCachedMax = 1000
 // rivalIDMax is the highest id that counts as a prefix beside a header. Many values begin with a higher one.
 const rivalIDMax = 1<<17 - 1
 
-const valueHeader = "__value_schema_id"
+const keyHeader, valueHeader = "__key_schema_id", "__value_schema_id"
 
 // Schema is the text of a schema, its type, and the schemas that it refers to.
 type Schema = pb.Schema
@@ -127,16 +127,21 @@ func (s *Schemas) ValueOf(ctx context.Context, m *Message) (*Payload, error) {
 
 // KeyOf is ValueOf for the key.
 func (s *Schemas) KeyOf(ctx context.Context, m *Message) (*Payload, error) {
-	return s.payload(ctx, m, m.Key, "__key_schema_id")
+	return s.payload(ctx, m, m.Key, keyHeader)
+}
+
+// framedPart returns the bytes that may name the schema of a key or value: the last header of this name, or else the data.
+func framedPart(m *Message, data []byte, headerName string) (framed []byte, isHeader bool) {
+	for _, header := range slices.Backward(m.Headers) {
+		if header.Name == headerName {
+			return header.Value, true
+		}
+	}
+	return data, false
 }
 
 func (s *Schemas) payload(ctx context.Context, m *Message, data []byte, headerName string) (*Payload, error) {
-	framed, isHeader := data, false
-	for _, header := range m.Headers { // the last of its name holds
-		if header.Name == headerName {
-			framed, isHeader = header.Value, true
-		}
-	}
+	framed, isHeader := framedPart(m, data, headerName)
 	if isHeader && headerName == valueHeader {
 		isStale, err := s.prefixHolds(ctx, m, framed)
 		if err != nil {

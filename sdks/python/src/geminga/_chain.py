@@ -37,10 +37,18 @@ class Chain:
         self._batches.append(batch)
         self._unsent.append(batch)
 
+    @property
+    def sendable(self) -> Batch | None:
+        return self._unsent[0] if self._unsent and not self._refused else None
+
     def skip_failed(self) -> Batch | None:
         """Removes the next batch if its transaction has failed. The server would refuse it, and those behind it."""
-        if self._refused or not self._unsent or (work := self._unsent[0].work) is None or work.failure is None:
+        if (batch := self.sendable) is None or batch.work is None or batch.work.failure is None:
             return None
+        return self.skip()
+
+    def skip(self) -> Batch:
+        """Removes the batch that is `sendable`."""
         self._batches.remove(batch := self._unsent.popleft())
         return batch
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -16,7 +16,7 @@ from ._backoff import Backoff
 from ._credentials import Credentials
 from ._errors import Closed, Damaged, GemingaError, Indeterminate, Retry, Unavailable
 from ._failover import SLACK_LASTS, Slack, monitor
-from ._held_schemas import TERM_HEADER, HeldBack, HeldSchemas, Term
+from ._held_schemas import HEALTH_CHECK, TERM_HEADER, HeldBack, HeldSchemas, Term
 from ._names import Address, address
 from ._runtime import runtime
 from ._servers import Servers
@@ -28,13 +28,13 @@ from .v1.messages_pb2 import SendRequest
 from .v1.schemas_pb2 import FindSchemaRequest, GetSchemaVersionRequest, RegisterSchemaRequest, SchemaVersion
 
 R = TypeVar("R", bound=Proto)
+_VersionRequest = RegisterSchemaRequest | FindSchemaRequest | GetSchemaVersionRequest
 
 _STREAMS_MAX = 100  # proxies often allow few more
 _STREAMS_LEAST = 16
 _CONNECT_TIMEOUT = 4.0
 _DIALS_APART = 0.25
-_HEALTH_CHECK = "/grpc.health.v1.Health/Check"
-_NOT_SERVING = b"\x08\x02"  # its answer if the broker stops or has stepped aside
+_NOT_SERVING = b"\x08\x02"  # a health check's answer if the broker stops or has stepped aside
 _NO_METHOD = "/grpc.health.v1.Health/Ping"
 _OPTIONS: dict[str, int | str] = {
     "grpc.max_receive_message_length": 18 << 20,
@@ -62,6 +62,12 @@ def _present_task() -> asyncio.Task[Any]:
 def _acts_twice(request: Proto) -> bool:
     """Whether a repeat would take effect again. Even a refusal may come after its effect."""
     return isinstance(request, SplitSegmentRequest) and not (request.HasField("at") or request.dry_run)
+
+
+class Answer(NamedTuple):
+    data: bytes
+    term: Term
+    """None unless it was asked for."""
 
 
 class Interrupted(Unavailable):
@@ -101,7 +107,7 @@ class Connection:
         """Makes a health check."""
 
         def check(channel: grpc.aio.Channel) -> Awaitable[bytes]:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK)
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(HEALTH_CHECK)
             return call(b"")
 
         return await self._is_answered(check)
@@ -155,7 +161,7 @@ class Connections:
         self._streams_max = _STREAMS_MAX
         self._crowded = _STREAMS_MAX, -inf  # the users of a lost connection, and until when new ones get fewer
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server
-        self._schemas = HeldSchemas()
+        self.schemas = HeldSchemas()
         self.closed = False
         self.on_fork()
         runtime.heirs.add(self)
@@ -298,24 +304,16 @@ class Connections:
         await self.interrupt()
 
     async def confirm_schemas(self, topic: str, deadline: float, term: Term = None) -> HeldBack | None:
-        return await self._schemas.confirm(self._term_of, topic, deadline, term)
+        return await self.schemas.confirm(self._term_of, topic, deadline, term)
 
     async def _term_of(self, method: str, request: bytes, timeout: float) -> Term | GemingaError:
-        terms: list[Term] = []
-        answer = await self._attempt(method, request, timeout, terms=terms)
-        return terms[0] if isinstance(answer, bytes) else answer
+        answer = await self._attempt(method, request, timeout, with_term=True)
+        return answer.term if isinstance(answer, Answer) else answer
 
     async def _attempt(
-        self,
-        method: str,
-        request: bytes,
-        timeout: float,
-        server: Address | None = None,
-        terms: list[Term] | None = None,
-    ) -> bytes | GemingaError:
-        """The term of the answer is added to `terms`."""
-
-        async def attempt() -> bytes | GemingaError:
+        self, method: str, request: bytes, timeout: float, server: Address | None = None, with_term: bool = False
+    ) -> Answer | GemingaError:
+        async def attempt() -> Answer | GemingaError:
             try:
                 metadata = self.credentials.metadata()
                 connection = self.take(None, server=server)
@@ -325,9 +323,8 @@ class Connections:
                 assert connection.channel is not None
                 call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = connection.channel.unary_unary(method)
                 calling = call(request, timeout=timeout, metadata=metadata)
-                answer = await calling
-                if terms is not None:
-                    terms.append((await calling.initial_metadata()).get(TERM_HEADER))
+                data = await calling
+                term = (await calling.initial_metadata()).get(TERM_HEADER) if with_term else None
             except grpc.aio.AioRpcError as status:
                 failure = error_of(status, connection.to)
                 if not isinstance(failure, Unavailable):
@@ -339,7 +336,7 @@ class Connections:
             finally:
                 self.give_back(connection)
             connection.on_heard()
-            return answer
+            return Answer(data, term)
 
         while not runtime.unpaused.is_set():
             await runtime.unpaused.wait()
@@ -368,21 +365,25 @@ class Connections:
         """
         deadline, backoff, unsure = monotonic() + timeout, Backoff(), False
         once, final = _acts_twice(request), False
-        terms: list[Term] = []
+        holds = isinstance(request, _VersionRequest)
         while True:
-            answer = await self._attempt(_HEALTH_CHECK, b"", deadline - monotonic()) if once else b""
+            answer = await self._attempt(HEALTH_CHECK, b"", deadline - monotonic()) if once else None
             if isinstance(request, PrepareHalfRequest | SendRequest):
-                answer = await self.confirm_schemas(request.topic, min(deadline, monotonic() + attempt_max)) or b""
+                answer = await self.confirm_schemas(request.topic, min(deadline, monotonic() + attempt_max))
+                for message in request.messages if isinstance(request, SendRequest) else [request.message]:
+                    if answer is None and (lost := self.schemas.refuse(request.topic, message)):
+                        raise lost
             if not isinstance(answer, Unavailable):
                 limit, final = min(deadline - monotonic(), attempt_max), once
-                answer = await self._attempt(method, request.SerializeToString(), limit, terms=terms)
-            if isinstance(answer, bytes):
+                answer = await self._attempt(method, request.SerializeToString(), limit, with_term=holds)
+            if isinstance(answer, Answer):
                 try:
-                    if isinstance(request, RegisterSchemaRequest | FindSchemaRequest | GetSchemaVersionRequest):
-                        self._schemas.note(request.namespace, SchemaVersion.FromString(answer), terms[-1])
-                    return reply.FromString(answer)
+                    parsed = reply.FromString(answer.data)
                 except DecodeError as error:
                     raise Damaged(f"the server's answer cannot be decoded: {error}") from None
+                if isinstance(request, _VersionRequest) and isinstance(parsed, SchemaVersion):
+                    self.schemas.note(request.namespace, parsed, answer.term)
+                return parsed
             answer = self.verdict(answer)
             pause = backoff.pause(retry_after(answer))
             unsure |= isinstance(answer, Unavailable) or answer.retry is Retry.SAME_SEQUENCE
@@ -401,7 +402,7 @@ class Connections:
             await asyncio.sleep(turn * min(_DIALS_APART, timeout / 2 / len(servers)))
             backoff = Backoff()
             while (left := deadline - monotonic()) > 0:
-                answer = await self._attempt(_HEALTH_CHECK, b"", left, server=server)
+                answer = await self._attempt(HEALTH_CHECK, b"", left, server=server)
                 if isinstance(answer, Closed):
                     raise answer
                 if not isinstance(answer, Unavailable):

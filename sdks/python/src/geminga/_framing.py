@@ -18,6 +18,7 @@ from .v1.schemas_pb2 import RegisteredSchema
 
 _PREFIX_BYTES, _GUID_HEADER_BYTES = 5, 17
 _INDEXES_MAX = 100
+KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 
 
 class SchemaWriter:

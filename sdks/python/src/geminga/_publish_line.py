@@ -16,17 +16,17 @@ from ._errors import GemingaError, Indeterminate, NotSent, Refused, Retry, Unava
 from ._layout import Layout, Table
 from ._line import FEATURE_LEVEL, Line
 from ._queues import NO_TTL, QUEUES_LEVEL, needs_upgrade
-from ._records import Compression, compress
+from ._records import Compression, compress, split
 from ._runtime import runtime
 from ._status import in_stream
 from ._unpack import remove_record
 from .reasons import InvalidRequest, LayoutChanged, OutOfSequence, ProducerExpired, ProducerFenced, UnexpectedFrame
-from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Route
+from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Record, Route
 from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, PublishFrame, PublishReply
 
 _OWED_MAX = 120.0  # a server that lives may hold answers back, as for a rate limit, but no longer
 _SEQUENCE_END = 1 << 62
-_LEVEL_AGE_MAX = 10.0  # a stream that reported too low a feature level this long ago is replaced
+_LEVEL_AGE_MAX = 10.0  # a stream of this age is replaced if a message fails by its feature level or a lost schema
 
 
 @dataclass(frozen=True)
@@ -177,13 +177,31 @@ class PublishLine(Line[PublishReply]):
         batch = self._chain.in_flight(refused.hi_sequence)
         if batch is None or batch.work is not None or error.retry is not Retry.NEVER or refused.record >= batch.count:
             return False
-        if not batch.removed:
-            runtime.log(logging.WARNING, "a message for %s failed: %s", self._settings.topic, error)
-        remove_record(batch, refused.record, self._settings.compression)
-        batch.removed.append((refused.record, _outcome(batch, error)))
+        self._fail_one(batch, refused.record, error)
         if self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good=not batch.count):
             self._answer(batch, None)
         return True
+
+    def _fail_one(self, batch: Batch, place: int, error: GemingaError) -> None:
+        if not batch.removed:
+            runtime.log(logging.WARNING, "a message for %s failed: %s", self._settings.topic, error)
+        remove_record(batch, place, self._settings.compression)
+        batch.removed.append((place, _outcome(batch, error)))
+
+    def _withhold(self) -> bool:
+        """Fails the next batch's messages that name a lost schema, if any. A transaction's batch fails as a whole."""
+        schemas = self.connections.schemas
+        if not schemas.lost or (batch := self._chain.sendable) is None:
+            return False
+        assert batch.frame is not None
+        errors = (schemas.refuse(self._settings.topic, Record.FromString(body)) for body in split(batch.frame.batch))
+        refused = [(place, error) for place, error in enumerate(errors) if error]
+        if refused and (batch.work is not None or len(refused) == batch.count):
+            self._fail_all([self._chain.skip()], refused[0][1])
+        else:
+            for place, error in reversed(refused):
+                self._fail_one(batch, place, error)
+        return bool(refused)
 
     def on_left(self) -> None:
         self._chain.on_broken()
@@ -266,6 +284,10 @@ class PublishLine(Line[PublishReply]):
                 self._seal(batch, now)
             elif skipped := self._chain.skip_failed():
                 self._answer(skipped, NotSent("its transaction has failed"))
+            elif self._withhold():
+                if now >= self._opened_at + _LEVEL_AGE_MAX:  # a new stream asks the cluster again
+                    self.leave_by = now + _LEVEL_AGE_MAX
+                    return now
             elif sending := self._chain.send():
                 prev, batch = sending
                 assert batch.frame is not None

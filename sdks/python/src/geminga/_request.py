@@ -10,7 +10,7 @@ from time import monotonic
 from google.protobuf.message import DecodeError
 
 from ._backoff import Backoff
-from ._connections import Connections
+from ._connections import Answer, Connections
 from ._errors import Damaged, GemingaError, Indeterminate, NotSent, Refused, Retry
 from ._held_schemas import HeldBack
 from ._queues import SUBJECT_HEADER, checked_priority, needs_upgrade
@@ -113,15 +113,15 @@ async def send_request(
         raise InvalidRequest(f"the timeout is {timeout!r}: expected more than 0 seconds, and at most an hour")
     deadline, backoff = monotonic() + timeout, Backoff()
     while True:
-        held_back = await connections.confirm_schemas(topic, deadline)
+        held_back = await connections.confirm_schemas(topic, deadline) or connections.schemas.refuse(topic, message)
         left = min(max(deadline - monotonic(), 0.001), timeout)
         call = wire.RequestCall(topic=topic, message=message, timeout_ms=max(round(left * 1000), 1))
         call.needs_subscription = needs_subscription
         answer = held_back or await connections._attempt(
             f"{_MESSAGES}/Request", call.SerializeToString(), left + _ANSWER_MARGIN
         )
-        if isinstance(answer, bytes):
-            return _received(answer)
+        if isinstance(answer, Answer):
+            return _received(answer.data)
         error = connections.verdict(answer)
         if isinstance(error, UnknownCall):
             raise needs_upgrade("a request")

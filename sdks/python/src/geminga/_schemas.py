@@ -8,7 +8,7 @@ from typing import Literal, TypeVar
 
 from google.protobuf.message import Message as Proto
 
-from ._framing import SchemaWriter, default_indexes, split_indexes, split_name
+from ._framing import KEY_HEADER, VALUE_HEADER, SchemaWriter, default_indexes, split_indexes, split_name
 from ._message import Message
 from ._names import unsigned
 from ._session import Session
@@ -20,7 +20,6 @@ R = TypeVar("R", bound=Proto)
 
 _TYPES = {"avro": wire.SCHEMA_TYPE_AVRO, "protobuf": wire.SCHEMA_TYPE_PROTOBUF, "json": wire.SCHEMA_TYPE_JSON}
 _CACHED_MAX = 1_000
-_VALUE_HEADER = "__value_schema_id"
 _RIVAL_ID_MAX = (1 << 17) - 1
 """Beside a header, a higher id is taken for the beginning of a value, as many have one."""
 
@@ -92,18 +91,18 @@ class Schemas:
 
     async def value_of(self, message: Message) -> Payload | None:
         """A message's value with its schema, which its header or else its prefix names. None if it names none."""
-        return await self._payload(None if message.is_null else message.value, message, _VALUE_HEADER)
+        return await self._payload(None if message.is_null else message.value, message, VALUE_HEADER)
 
     async def key_of(self, message: Message) -> Payload | None:
         """As `value_of`, for the key."""
-        return await self._payload(message.key, message, "__key_schema_id")
+        return await self._payload(message.key, message, KEY_HEADER)
 
     async def _payload(self, data: bytes | None, message: Message, header_name: str) -> Payload | None:
         if data is None:
             return None
         headers = dict(message.all_headers)  # the last of each name
         header = headers.get(header_name)
-        may_be_stale = header_name == _VALUE_HEADER and "pulsar-schema-version" in headers
+        may_be_stale = header_name == VALUE_HEADER and "pulsar-schema-version" in headers
         if header is not None and may_be_stale and await self._prefix_holds(data, header):
             header = None
         split = split_name(data if header is None else header, header is not None)
@@ -120,7 +119,7 @@ class Schemas:
         split = split_name(value, False)
         if split is None or int(split[0]) > _RIVAL_ID_MAX:
             return False
-        record = Record(value=value, more_headers=[Header(name=_VALUE_HEADER, value=header)])
+        record = Record(value=value, more_headers=[Header(name=VALUE_HEADER, value=header)])
         request = wire.DecodeRequest(topic=f"{self._namespace}/any", records=[record])
         reply = await self._call("Decode", request, wire.DecodeResponse)
         return any(one.value.schema_id == split[0] for one in reply.records)
