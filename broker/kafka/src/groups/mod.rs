@@ -4,6 +4,7 @@
 //!
 //! - `stored`: loads and writes the members, within the tenant's `budget`;
 //! - `table`: the groups of this broker; `keeper`: their timers; `attend`: reports their readers to segments;
+//! - `standby`: creates subscriptions before the first commit;
 //! - `names`: a group's subscription; `members`, `offsets`, `committed`, `admin`: the requests.
 
 mod admin;
@@ -14,6 +15,7 @@ mod keeper;
 mod members;
 mod names;
 mod offsets;
+mod standby;
 mod stored;
 mod table;
 

@@ -321,8 +321,8 @@ impl Coordinated<'_> {
         Ok((topic, subscription))
     }
 
-    /// The group's subscription of a topic. The first commit creates it.
-    async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
+    /// The group's subscription of a topic, which is created if it is missing.
+    pub(super) async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
         let (session, name) = (&self.client.session, &self.subscription);
         if let Some(cached) =
             session.cached_subscription(topic, name).filter(|cached| cached.state == State::Ready)

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod failback;
+mod groups;
 mod lost_schemas;
 mod mirrors;
 mod owners;
