@@ -110,6 +110,11 @@ pub(crate) struct Settings {
     pub(crate) clock: SharedClock,
 }
 
+/// For a test that computes for long on the broker's thread. On a busy machine that counts as a pause, which closes all connections (O9).
+pub(crate) fn ignore_pauses(config: &mut BrokerConfig) {
+    config.limits.stale_after = 10 * TIMEOUT;
+}
+
 /// The product's timeouts, except that a writer outlasts every outage of a test, and a close waits for all copies.
 fn ledger_config() -> LedgerClientConfig {
     LedgerClientConfig {
@@ -688,7 +693,7 @@ pub(crate) fn reason(status: &Status) -> Reason {
 
 /// A fact in the details of a refusal.
 pub(crate) fn fact(status: &Status, name: &str) -> String {
-    let info = status.get_details_error_info().expect("typed");
+    let info = status.get_details_error_info().unwrap_or_else(|| panic!("typed: {status:?}"));
     info.metadata.get(name).unwrap_or_else(|| panic!("no {name} in {status:?}")).clone()
 }
 

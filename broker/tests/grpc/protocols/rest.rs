@@ -1,5 +1,7 @@
 //! The adapter for REST, on one HTTP/1.1 connection that stays open.
 
+use std::{net::SocketAddr, time::Duration};
+
 use base64::{Engine, prelude::BASE64_STANDARD};
 use geminga_broker::Broker;
 use geminga_proto::{policies::TIME_MAX_MS, reason::Reason};
@@ -7,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use super::{Adapter, Message, Refused, Segment, application::*, grpc::unset_with};
@@ -16,14 +18,28 @@ use crate::{
     schemas::NAMESPACE,
 };
 
+/// The broker closes a connection that is idle for 30 s. Like a connection pool, the adapter replaces it before that.
+const IDLE_MAX: Duration = Duration::from_secs(20);
+
+async fn open(address: SocketAddr) -> Result<BufReader<TcpStream>, Refused> {
+    let stream = TcpStream::connect(address).await.map_err(|_| Refused::Closed)?;
+    stream.set_nodelay(true).map_err(|_| Refused::Closed)?;
+    Ok(BufReader::new(stream))
+}
+
 pub(super) struct Rest {
+    address: SocketAddr,
     stream: BufReader<TcpStream>,
+    idle_since: Option<Instant>,
     /// The header lines of every request.
     headers: String,
 }
 
 impl Rest {
     async fn request(&mut self, method: &str, path: &str, body: &str) -> Result<(), Refused> {
+        if self.idle_since.take().is_some_and(|since| since.elapsed() > IDLE_MAX) {
+            self.stream = open(self.address).await?;
+        }
         let (headers, length) = (&self.headers, body.len());
         let request =
             format!("{method} {path} HTTP/1.1\r\n{headers}content-length: {length}\r\n\r\n{body}");
@@ -33,6 +49,7 @@ impl Rest {
     async fn response(&mut self) -> Result<Value, Refused> {
         let body = timeout(TIMEOUT, self.body()).await.expect("a response or an end");
         let body: Value = serde_json::from_slice(&body.ok_or(Refused::Closed)?).expect("JSON");
+        self.idle_since = Some(Instant::now());
         match body.get("error") {
             None => Ok(body),
             Some(error) => {
@@ -72,12 +89,10 @@ fn messages(Segment { topic, number }: Segment) -> String {
 
 impl Adapter for Rest {
     async fn connect(broker: &Broker, token: Option<&str>) -> Result<Self, Refused> {
-        let stream = TcpStream::connect(broker.address()).await.map_err(|_| Refused::Closed)?;
-        stream.set_nodelay(true).map_err(|_| Refused::Closed)?;
-        let mut headers =
-            format!("host: {}\r\ncontent-type: application/json\r\n", broker.address());
+        let address = broker.address();
+        let mut headers = format!("host: {address}\r\ncontent-type: application/json\r\n");
         headers.extend(token.map(|token| format!("authorization: Bearer {token}\r\n")));
-        Ok(Self { stream: BufReader::new(stream), headers })
+        Ok(Self { address, stream: open(address).await?, idle_since: None, headers })
     }
 
     async fn create_topic(&mut self, topic: &str) -> Result<(), Refused> {
