@@ -47,6 +47,8 @@ impl Coordinated<'_> {
         }
         in_turns(calls).await.into_iter().try_for_each(|result| match result {
             Err(failure) if failure.code == Code::UNKNOWN_TOPIC_OR_PARTITION => Ok(()),
+            // At the limit of subscriptions the group cannot commit either, so it has no commit to lose.
+            Err(failure) if failure.code == Code::POLICY_VIOLATION => Ok(()),
             other => other,
         })
     }

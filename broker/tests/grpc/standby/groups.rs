@@ -36,6 +36,11 @@ async fn is_subscribed(cluster: &Cluster, group: &str, topic: &str) -> bool {
     cluster.broker().access().cached_subscription(id, &name).is_some()
 }
 
+fn has_peer(side: &Side) -> bool {
+    let pairing = side.access.cached_pairings().get(&side.names[0]);
+    pairing.is_some_and(|it| !it.peer_cluster_id.is_empty())
+}
+
 /// Gives the groups `classic` and `consumer` a member of that protocol, which reads [`TOPIC`].
 async fn join_both(wire: &mut Wire) {
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8], TOPIC.as_bytes()].concat().into();
@@ -91,11 +96,7 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
 async fn a_read_of_offsets_subscribes_only_a_consumer_and_only_with_a_standby() {
     let cluster = Cluster::start_with(listens).await;
     let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
-    let has_peer = || {
-        let pairing = side.access.cached_pairings().get(&side.names[0]);
-        pairing.is_some_and(|it| !it.peer_cluster_id.is_empty())
-    };
-    eventually("it has a standby", async || has_peer()).await;
+    eventually("it has a standby", async || has_peer(&side)).await;
     assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
     assert!(!is_subscribed(&cluster, "g", types::TOPIC).await);
     for topic in ["missing", "t"] {
@@ -107,7 +108,22 @@ async fn a_read_of_offsets_subscribes_only_a_consumer_and_only_with_a_standby() 
     eventually("it is deleted", async || !is_subscribed(&cluster, "g", types::TOPIC).await).await;
 
     side.change(|it| it.peer_cluster_id.clear()).await;
-    eventually("it has none", async || !has_peer()).await;
+    eventually("it has none", async || !has_peer(&side)).await;
     assert_eq!(stable_offset(&mut wire, "g", "t").await, NO_OFFSET);
     assert!(!is_subscribed(&cluster, "g", types::TOPIC).await);
+}
+
+#[tokio::test]
+async fn a_consumer_starts_at_the_limit_of_subscriptions() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.limits.subscriptions_max = 1;
+    })
+    .await;
+    let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
+    eventually("it has a standby", async || has_peer(&side)).await;
+    for group in ["first", "second"] {
+        assert_eq!(stable_offset(&mut wire, group, "t").await, NO_OFFSET);
+    }
+    assert!(!is_subscribed(&cluster, "second", types::TOPIC).await);
 }
