@@ -267,8 +267,14 @@ impl Kubernetes {
             "spec": spec,
         });
         let params = PatchParams::apply("user").force();
-        let done = self.ours(kind).patch(name, &params, &Patch::Apply(&object)).await;
-        done.map(|object| json!(object)).map_err(|error| error.to_string())
+        eventually_ok(async || {
+            match self.ours(kind).patch(name, &params, &Patch::Apply(&object)).await {
+                // A broken connection is no answer, and an apply can be repeated.
+                Err(kube::Error::Service(error)) => Err(format!("{error:?}")),
+                done => Ok(done.map(|object| json!(object)).map_err(|error| error.to_string())),
+            }
+        })
+        .await
     }
 
     /// The object; none if it does not exist.
