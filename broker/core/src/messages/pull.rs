@@ -24,7 +24,9 @@ pub(crate) async fn pull(
         release: given_back(pulled.segment, &pulled.deliveries),
         ..DoneRequest::default()
     });
-    let memory = AnswerMemory::for_pull(shared, connection, &pulled.deliveries).await?;
+    let memory =
+        AnswerMemory::for_pull(shared, connection, &connection.tenant(), &pulled.deliveries)
+            .await?;
     unsent.keep();
     Ok(memory.holding(pulled))
 }

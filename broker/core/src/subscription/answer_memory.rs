@@ -81,28 +81,20 @@ impl AnswerMemory {
         deliveries: &[Delivery],
         reading: Option<Share>,
     ) -> Result<Self, Refusal> {
+        let tenant = connection.tenant();
         if reading.is_none() {
-            return Self::for_pull(context, connection, deliveries).await;
+            return Self::for_pull(context, connection, &tenant, deliveries).await;
         }
         let give_up = async { sleep(peek_wait_max(context)).await };
-        Self::take(context, connection, &connection.tenant(), deliveries, give_up).await
+        Self::take(context, connection, &tenant, deliveries, give_up).await
     }
 
     /// A pull may wait long for messages, so it has reserved nothing. Its batches count as unsent while it waits here, and it gives
-    /// up if its tenant has too much of those.
+    /// up if `tenant`, for which the connection's unsent bytes count, has too much of those.
     ///
     /// # Errors
     /// BUSY.
     pub(crate) async fn for_pull(
-        context: &Context,
-        connection: &Connection,
-        deliveries: &[Delivery],
-    ) -> Result<Self, Refusal> {
-        Self::for_pull_of(context, connection, &connection.tenant(), deliveries).await
-    }
-
-    /// As [`Self::for_pull`], on a connection whose unsent bytes count for this tenant.
-    pub(crate) async fn for_pull_of(
         context: &Context,
         connection: &Connection,
         tenant: &Tenant,

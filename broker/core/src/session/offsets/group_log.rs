@@ -239,12 +239,8 @@ impl GroupLog {
     #[boxed]
     pub async fn reserve_answer(&self, read: &LogRead) -> Result<Charged<()>, Refusal> {
         let (session, tenant) = (&self.session, self.session.connection.unsent().tenant());
-        let memory = AnswerMemory::for_pull_of(
-            &session.shared,
-            &session.connection,
-            &tenant,
-            &read.deliveries,
-        );
+        let memory =
+            AnswerMemory::for_pull(&session.shared, &session.connection, &tenant, &read.deliveries);
         Ok(session.counted(memory.await)?.holding(()))
     }
 
