@@ -1,6 +1,11 @@
 //! Request/reply. A request is one call, for which the broker opens an inbox. A reply is a message to that inbox's address.
 
-use std::{collections::BTreeSet, error::Error as _, time::Duration};
+use std::{
+    collections::BTreeSet,
+    error::Error as _,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use geminga_proto::{
     inbox::{CORRELATION_ID, InboxAddress, REPLY_TO},
@@ -156,6 +161,36 @@ fn is_unsent(status: &Status) -> bool {
             .is_some_and(|info| info.metadata.contains_key("not_sent"))
 }
 
+/// Whether this is a refusal that says that its call had no effect.
+fn denies_effect(error: &Error) -> bool {
+    error.reason().is_some() && error.retry() != Retry::SameSequence
+}
+
+/// Counts the attempts of a call that may have stored its message.
+#[derive(Debug, Default)]
+pub(crate) struct UnsureAttempts(AtomicU32);
+
+impl UnsureAttempts {
+    /// An attempt counts from its start, since a timeout may drop it.
+    pub(crate) fn on_sending(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn on_failed(&self, status: &Status) {
+        if is_unsent(status) || denies_effect(&Error::from(status.clone())) {
+            self.0.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The error of the whole call, given that of its last attempt.
+    pub(crate) fn outcome(&self, last: Error) -> Error {
+        if self.0.load(Ordering::Relaxed) > 0 && denies_effect(&last) {
+            return Error::Indeterminate(format!("a retry was refused: {last}"));
+        }
+        last
+    }
+}
+
 /// The parts of a client that a reply needs.
 #[derive(Debug)]
 pub(crate) struct Replier {
@@ -196,11 +231,13 @@ impl Replier {
         let call = SendRequest { topic: address.to_string(), messages, ..SendRequest::default() };
         let (deadline, mut backoff) =
             (Instant::now() + self.within, Backoff::new(self.random.clone()));
+        let unsure = UnsureAttempts::default();
         loop {
             let (mut client, _slot) = self.connections.messages();
             let sending = async {
                 self.connections.confirm_schemas(&call.topic, call.messages.first()).await?;
-                client.send(call.clone()).await
+                unsure.on_sending();
+                client.send(call.clone()).await.inspect_err(|status| unsure.on_failed(status))
             };
             let error = match timeout_at(deadline, sending).await {
                 Ok(Ok(_)) => return Ok(true),
@@ -214,7 +251,7 @@ impl Replier {
             }
             let pause = backoff.pause(error.retry_after());
             if self.connections.is_hopeless(&error) || Instant::now() + pause >= deadline {
-                return Err(error);
+                return Err(unsure.outcome(error));
             }
             sleep(pause).await;
         }

@@ -22,7 +22,7 @@ use crate::{
     error::Error,
     message::{Level, MessageId, Receipt},
     record::Record,
-    request::on_the_wire,
+    request::{UnsureAttempts, on_the_wire},
 };
 
 /// An attempt that gets no answer for this long is repeated, since its broker may be waiting for a frozen one.
@@ -45,15 +45,17 @@ impl Calls {
             message: Some(on_the_wire(record)),
             check_after_ms: as_millis(check_after),
         };
+        let unsure = &UnsureAttempts::default();
         let prepared = self.retried(|mut client, limit| {
             let request = timed(request.clone(), limit);
             async move {
                 let message = request.get_ref().message.as_ref();
                 self.parts.connections.confirm_schemas(&self.topic, message).await?;
-                client.prepare(request).await
+                unsure.on_sending();
+                client.prepare(request).await.inspect_err(|status| unsure.on_failed(status))
             }
         });
-        Ok(prepared.await?.id)
+        Ok(prepared.await.map_err(|error| unsure.outcome(error))?.id)
     }
 
     pub(super) async fn commit(&self, id: &str) -> Result<Receipt, Error> {

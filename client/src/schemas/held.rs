@@ -51,7 +51,11 @@ fn term_of<T>(answer: &Response<T>) -> Option<u64> {
 }
 
 /// The registry's final refusal, or none if it agrees. It fails if the call is to be repeated.
-fn refusal_in<T>(term: u64, answer: Result<Response<T>, Status>) -> Result<Option<Error>, Status> {
+fn refusal_in<T>(
+    term: u64,
+    id: u32,
+    answer: Result<Response<T>, Status>,
+) -> Result<Option<Error>, Status> {
     match answer.map_err(Error::from) {
         Ok(answer) if term_of(&answer) == Some(term) => Ok(None),
         Ok(_) => Err(Status::unavailable("the cluster is changing sides")),
@@ -60,7 +64,7 @@ fn refusal_in<T>(term: u64, answer: Result<Response<T>, Status>) -> Result<Optio
         {
             Ok(Some(error))
         }
-        Err(error) => Err(Status::unavailable(format!("a schema is not confirmed: {error}"))),
+        Err(error) => Err(Status::unavailable(format!("schema {id} is not confirmed: {error}"))),
     }
 }
 
@@ -150,13 +154,17 @@ impl Connections {
             for held in schemas.unconfirmed(topic, term) {
                 let RegisterSchemaRequest { namespace, subject, id, .. } = &held.request;
                 let refusal =
-                    refusal_in(term, self.schemas().register(held.request.clone()).await)?;
+                    refusal_in(term, *id, self.schemas().register(held.request.clone()).await)?;
                 for name in &held.names {
                     let place = (namespace.clone(), name.clone());
                     // The cluster may have a schema that this client may not register.
                     if let Some(error) = &refusal
-                        && refusal_in(term, self.schemas().get(get_request(namespace, name)).await)?
-                            .is_some()
+                        && refusal_in(
+                            term,
+                            *id,
+                            self.schemas().get(get_request(namespace, name)).await,
+                        )?
+                        .is_some()
                     {
                         let words = format!(
                             "the message names schema {id} of the subject {subject}, which this cluster lacks and refuses ({error}): remove that cause or import the schema, then get a new writer"
