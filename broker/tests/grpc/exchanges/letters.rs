@@ -50,7 +50,13 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
     assert_eq!(bodies(&letters), [numbers(COUNT), vec!["body".to_owned()]].concat());
     assert_eq!(header(&letters[0], "x-first-death-queue"), Some(Value::text("source")));
     assert_eq!(header(&letters[0], "x-last-death-reason"), Some(Value::text("expired")));
+    // The queues store their copies concurrently, and the source settles a message after all of them.
+    eventually("every dead letter is routed", async || {
+        cluster.subscription("public/default/source", "amqp").await.cursors[0].backlog_messages == 0
+    })
+    .await;
     assert_eq!(host.find_queue("full").await.expect("found").messages, 2);
+    assert_eq!(bodies(&receive(&host, "full", 2).await), numbers(2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
