@@ -137,7 +137,7 @@ func (p *pool) confirmSchemasIn(ctx context.Context, topic, term string) *Error 
 		return nil
 	}
 	for _, one := range p.schemas.unconfirmed(topic, term) {
-		refused, err := p.refusalIn(ctx, term, pb.Schemas_Register_FullMethodName, one.request)
+		refused, err := p.refusalIn(ctx, one.request.Id, term, pb.Schemas_Register_FullMethodName, one.request)
 		if err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (p *pool) confirmSchemasIn(ctx context.Context, topic, term string) *Error 
 			var missing *Error
 			if refused != nil { // the cluster may have a schema that this client may not register
 				get := &pb.GetSchemaRequest{Namespace: one.request.Namespace, Id: name.id, Guid: name.guid}
-				if missing, err = p.refusalIn(ctx, term, pb.Schemas_Get_FullMethodName, get); err != nil {
+				if missing, err = p.refusalIn(ctx, one.request.Id, term, pb.Schemas_Get_FullMethodName, get); err != nil {
 					return err
 				}
 			}
@@ -161,7 +161,7 @@ func (p *pool) confirmSchemasIn(ctx context.Context, topic, term string) *Error 
 }
 
 // refusalIn returns the registry's final refusal, or nil if it agrees. It fails if the call is to be repeated.
-func (p *pool) refusalIn(ctx context.Context, term, method string, request proto.Message) (refused, failed *Error) {
+func (p *pool) refusalIn(ctx context.Context, id uint32, term, method string, request proto.Message) (refused, failed *Error) {
 	var headers metadata.MD
 	switch _, err := p.invoke(ctx, method, request, new(emptypb.Empty), grpc.Header(&headers)); {
 	case err == nil && termOf(headers) == term:
@@ -171,6 +171,6 @@ func (p *pool) refusalIn(ctx context.Context, term, method string, request proto
 	case err.Kind == ErrRefused && err.Retry == RetryNever && err.Reason != ReasonUnauthenticated:
 		return err, nil
 	default:
-		return nil, failure(ErrUnavailable, "a schema is not confirmed: %s", err.words())
+		return nil, failure(ErrUnavailable, "schema %d is not confirmed: %s", id, err.words())
 	}
 }

@@ -1,6 +1,8 @@
 package geminga
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -22,17 +24,22 @@ func (s *publishing) removeInvalid(refused *pb.BatchRefused, err *Error) bool {
 	if b.txn != nil || b.count() == 1 || *refused.Record >= uint32(b.count()) {
 		return false
 	}
-	s.failOne(b, int(*refused.Record), err)
+	s.failSome(b, map[int]*Error{int(*refused.Record): err})
 	return true
 }
 
-func (s *publishing) failOne(b *batch, place int, err *Error) {
-	s.log.Warn("messages failed", "messages", 1, "error", err)
-	if b.uncertain {
-		err = failure(ErrIndeterminate, "%s", err.words())
+// failSome fails the messages at these places.
+func (s *publishing) failSome(b *batch, refused map[int]*Error) {
+	places := slices.Sorted(maps.Keys(refused))
+	s.log.Warn("messages failed", "messages", len(places), "error", refused[places[0]])
+	b.remove(refused, s.producer.options.Compression)
+	for _, place := range slices.Backward(places) {
+		err := refused[place]
+		if b.uncertain {
+			err = failure(ErrIndeterminate, "%s", err.words())
+		}
+		b.outcome.invalid = append(b.outcome.invalid, invalidMessage{place, err})
 	}
-	b.remove(place, s.producer.options.Compression)
-	b.outcome.invalid = append(b.outcome.invalid, invalidMessage{place, err})
 }
 
 // withhold fails the messages of the next batch that name a lost schema, and reports whether it had any. A transaction's batch fails
@@ -45,45 +52,51 @@ func (s *publishing) withhold() bool {
 	at := len(s.chain.batches) - s.chain.unsent()
 	b := s.chain.batches[at]
 	rest, _ := decompress(b.codec, uint32(b.plainBytes), b.payload) // this producer encoded it, so nothing here can fail
-	var refused []invalidMessage
+	refused := map[int]*Error{}
+	var first *Error
 	for place := range b.count() {
 		var record []byte
 		record, rest, _ = nextRecord(rest)
 		if err := schemas.refuse(s.watch.topic, b.message(place, record)); err != nil {
-			refused = append(refused, invalidMessage{place, err})
+			refused[place], first = err, cmp.Or(first, err)
 		}
 	}
-	if len(refused) > 0 && (b.txn != nil || len(refused) == b.count()) {
-		s.fail(refused[0].err, s.chain.remove(at))
-		return true
+	switch {
+	case first == nil:
+		return false
+	case b.txn != nil || len(refused) == b.count():
+		s.fail(first, s.chain.remove(at))
+	default:
+		s.failSome(b, refused)
 	}
-	for _, one := range slices.Backward(refused) {
-		s.failOne(b, one.place, one.err)
-	}
-	return len(refused) > 0
+	return true
 }
 
 // remove makes a new payload and index, since the connection of a broken stream may still read the old ones. The sequences stay.
-func (b *batch) remove(place int, compression Compression) {
-	plain, _ := decompress(b.codec, uint32(b.plainBytes), b.payload) // this producer encoded it, so nothing here can fail
-	from := plain
-	for range place {
-		_, from, _ = nextRecord(from)
+func (b *batch) remove(gone map[int]*Error, compression Compression) {
+	from, _ := decompress(b.codec, uint32(b.plainBytes), b.payload) // this producer encoded it, so nothing here can fail
+	plain := make([]byte, 0, len(from))
+	for place := range b.count() {
+		_, rest, _ := nextRecord(from)
+		if gone[place] == nil {
+			plain = append(plain, from[:len(from)-len(rest)]...)
+		}
+		from = rest
 	}
-	_, rest, _ := nextRecord(from)
-	plain = slices.Concat(plain[:len(plain)-len(from)], rest)
 	b.plainBytes = len(plain)
 	b.codec, b.payload = compress(plain, compression)
 	x := b.index
 	b.index = &pb.RecordIndex{
-		KeyHash: without(x.KeyHash, place), HasKey: without(x.HasKey, place), DeliverAtMs: without(x.DeliverAtMs, place),
-		Priority: without(x.Priority, place), TtlMs: without(x.TtlMs, place),
+		KeyHash: without(x.KeyHash, gone), HasKey: without(x.HasKey, gone), DeliverAtMs: without(x.DeliverAtMs, gone),
+		Priority: without(x.Priority, gone), TtlMs: without(x.TtlMs, gone),
 	}
 }
 
-func without[T any](array []T, place int) []T {
-	if len(array) == 0 {
-		return nil
+func without[T any](array []T, gone map[int]*Error) (kept []T) {
+	for place, value := range array {
+		if gone[place] == nil {
+			kept = append(kept, value)
+		}
 	}
-	return slices.Concat(array[:place], array[place+1:])
+	return kept
 }

@@ -154,9 +154,7 @@ func (s *publishing) pump(now instant) {
 			}
 			if b.needsQueues && s.serverLevel < queuesSince {
 				s.fail(needsUpgrade("a priority or a TTL"), b)
-				if now.since(s.since) >= levelAgeMax { // the cluster's level may have risen, and only a new stream reports it
-					s.leaveBy = now.add(levelAgeMax)
-				}
+				s.renew(now) // the cluster's level may have risen, and only a new stream reports it
 				continue
 			}
 			if b.needsLevel2 && s.serverLevel == 0 { // a later server refuses by itself what it may not store
@@ -176,10 +174,7 @@ func (s *publishing) pump(now instant) {
 			continue
 		}
 		if s.withhold() {
-			if now.since(s.since) >= levelAgeMax { // a new stream asks the cluster again
-				s.leaveBy = now.add(levelAgeMax)
-				s.lookAlive(now)
-			}
+			s.renew(now) // a new stream asks the cluster again
 			continue
 		}
 		b, prev := s.chain.send()
@@ -197,6 +192,14 @@ func (s *publishing) pump(now instant) {
 			Traceparent: b.traceparent, ExpectedOffset: b.expected, Txn: txn, LayoutEpoch: epoch,
 		}}}, now)
 		s.sentBatches, s.sentBytes = s.sentBatches+1, s.sentBytes+uint64(len(b.payload))
+	}
+}
+
+// renew replaces the stream once its batches are answered, unless it is new.
+func (s *publishing) renew(now instant) {
+	if now.since(s.since) >= levelAgeMax {
+		s.leaveBy = now.add(levelAgeMax)
+		s.lookAlive(now)
 	}
 }
 

@@ -120,10 +120,13 @@ func (c *Client) commitTransaction(ctx context.Context, id string, timeoutAt ins
 func (c *Client) callCoordinator(ctx context.Context, timeout time.Duration, method string, request, reply proto.Message) *Error {
 	limited, cancel := c.within(ctx, timeout)
 	defer cancel()
-	return retry(limited, func() *Error {
+	unsure := false
+	last := retry(limited, func() *Error {
 		attempt, cancel := context.WithTimeout(limited, attemptTimeout)
 		defer cancel()
-		_, err := c.pool.invoke(attempt, method, request, reply)
+		reached, err := c.pool.invoke(attempt, method, request, reply)
+		unsure = unsure || (reached && isUnsure(err))
 		return err
 	})
+	return callError(request, unsure, last)
 }

@@ -72,7 +72,7 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 	var final *Error
 	err := retry(limited, func() *Error {
 		reached, err := c.pool.invoke(limited, method, request, reply, options...)
-		unsure = unsure || (err != nil && reached && (err.Kind == ErrUnavailable || err.Retry == RetrySameSequence))
+		unsure = unsure || (reached && isUnsure(err))
 		// A retry would move a running Kafka group just when its member restarts.
 		if err != nil && err.Reason == ReasonConsumerExists && method == pb.Subscriber_Seek_FullMethodName {
 			final = err
@@ -83,7 +83,23 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, method string,
 	if final != nil {
 		err = final
 	}
-	return unsure, c.blame(ctx, err.plain())
+	return unsure, c.blame(ctx, callError(request, unsure, err).plain())
+}
+
+// isUnsure reports whether an attempt that reached a server has failed with an unknown outcome.
+func isUnsure(err *Error) bool {
+	return err != nil && (err.Kind == ErrUnavailable || err.Retry == RetrySameSequence)
+}
+
+// callError is the error of a whole call, given that of its last attempt. A message that may be stored is not reported as refused.
+func callError(request proto.Message, unsure bool, last *Error) *Error {
+	switch request.(type) {
+	case *pb.PrepareHalfRequest, *pb.SendRequest:
+		if unsure && last != nil && last.Kind == ErrRefused && !isUnsure(last) && last.Reason != ReasonInboxGone {
+			return failure(ErrIndeterminate, "a retry was refused: %s", last.words())
+		}
+	}
+	return last
 }
 
 // actsTwice reports whether a repeat of the request would take effect again. Even a refusal may come after its effect.

@@ -83,6 +83,18 @@ pub(super) async fn calls_about_a_half_message_are_retried_and_end_with_typed_er
     }
     assert_eq!(prepared.ok().await["half_id"], id);
 
+    // A refusal says nothing about the attempts before it.
+    let unsure = failures().map(|first| (first, "indeterminate"));
+    for (first, kind) in unsure.into_iter().chain([(refusal(Reason::Busy, None), "refused")]) {
+        let prepared = prepare(&sdk, half, "", "");
+        for status in [first, refusal(Reason::SchemaNotFound, None)] {
+            let _ = other_call(&server, &mut checks).await.1.send(Err(status));
+        }
+        let failure = prepared.failure().await;
+        assert_eq!(failure.kind, kind);
+        assert!(failure.text.contains("as the test says"), "{failure:?}");
+    }
+
     for (op, done, reason) in [
         ("commit_half", committed(), Reason::HalfRolledBack),
         ("rollback_half", Answer::Rollback, Reason::HalfCommitted),

@@ -14,7 +14,7 @@ from google.protobuf.message import Message as Proto
 
 from ._backoff import Backoff
 from ._credentials import Credentials
-from ._errors import Closed, Damaged, GemingaError, Indeterminate, Retry, Unavailable
+from ._errors import Closed, Damaged, GemingaError, Indeterminate, Refused, Retry, Unavailable
 from ._failover import SLACK_LASTS, Slack, monitor
 from ._held_schemas import HEALTH_CHECK, TERM_HEADER, HeldBack, HeldSchemas, Term
 from ._names import Address, address
@@ -22,7 +22,16 @@ from ._runtime import runtime
 from ._servers import Servers
 from ._status import Distrusted, error_of, retry_after
 from .admin.v1.admin_pb2 import SplitSegmentRequest
-from .reasons import AccessEnded, ConsumerExists, MetadataUnavailable, ShuttingDown, Standby, Unauthenticated
+from .reasons import (
+    AccessEnded,
+    ConsumerExists,
+    InboxGone,
+    MetadataUnavailable,
+    SchemaNotFound,
+    ShuttingDown,
+    Standby,
+    Unauthenticated,
+)
 from .v1.half_pb2 import PrepareHalfRequest
 from .v1.messages_pb2 import SendRequest
 from .v1.schemas_pb2 import FindSchemaRequest, GetSchemaVersionRequest, RegisterSchemaRequest, SchemaVersion
@@ -36,6 +45,7 @@ _CONNECT_TIMEOUT = 4.0
 _DIALS_APART = 0.25
 _NOT_SERVING = b"\x08\x02"  # a health check's answer if the broker stops or has stepped aside
 _NO_METHOD = "/grpc.health.v1.Health/Ping"
+_NEVER_CONNECTED = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
 _OPTIONS: dict[str, int | str] = {
     "grpc.max_receive_message_length": 18 << 20,
     "grpc.use_local_subchannel_pool": 1,  # a channel is a connection
@@ -51,6 +61,13 @@ _OPTIONS: dict[str, int | str] = {
     "grpc.http2.max_frame_size": 128 << 10,
     "grpc.http2.lookahead_bytes": 8 << 20,
 }
+
+
+def is_unsent(error: GemingaError) -> bool:
+    """Whether a request that failed in this way was certainly not published."""
+    if isinstance(error, Refused):
+        return error.retry_safe or "not_sent" in error.details
+    return isinstance(error, Distrusted | HeldBack) or any(sign in str(error) for sign in _NEVER_CONNECTED)
 
 
 def _present_task() -> asyncio.Task[Any]:
@@ -365,15 +382,14 @@ class Connections:
         """
         deadline, backoff, unsure = monotonic() + timeout, Backoff(), False
         once, final = _acts_twice(request), False
-        holds = isinstance(request, _VersionRequest)
+        holds, may_be_stored = isinstance(request, _VersionRequest), False
         while True:
             answer = await self._attempt(HEALTH_CHECK, b"", deadline - monotonic()) if once else None
             if isinstance(request, PrepareHalfRequest | SendRequest):
                 answer = await self.confirm_schemas(request.topic, min(deadline, monotonic() + attempt_max))
                 for message in request.messages if isinstance(request, SendRequest) else [request.message]:
-                    if answer is None and (lost := self.schemas.refuse(request.topic, message)):
-                        raise lost
-            if not isinstance(answer, Unavailable):
+                    answer = answer or self.schemas.refuse(request.topic, message)
+            if not isinstance(answer, Unavailable | SchemaNotFound):
                 limit, final = min(deadline - monotonic(), attempt_max), once
                 answer = await self._attempt(method, request.SerializeToString(), limit, with_term=holds)
             if isinstance(answer, Answer):
@@ -386,10 +402,14 @@ class Connections:
                 return parsed
             answer = self.verdict(answer)
             pause = backoff.pause(retry_after(answer))
-            unsure |= isinstance(answer, Unavailable) or answer.retry is Retry.SAME_SEQUENCE
+            if is_unknown := isinstance(answer, Unavailable) or answer.retry is Retry.SAME_SEQUENCE:
+                unsure = True
+                may_be_stored |= isinstance(request, PrepareHalfRequest | SendRequest) and not is_unsent(answer)
             # A repeat would move a running Kafka group in the moment when its member restarts.
             final |= isinstance(answer, ConsumerExists) and method.endswith("/Seek")
             if final or answer.retry is Retry.NEVER or monotonic() + pause >= deadline:
+                if may_be_stored and not is_unknown and not isinstance(answer, InboxGone | Closed):
+                    raise Indeterminate(f"a retry was refused: {answer}")
                 raise Indeterminate(f"the settle was not confirmed: {answer}") if settles and unsure else answer
             await asyncio.sleep(pause)
 

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from time import monotonic
 
+from google.protobuf.message import Message as Proto
+
 from ._errors import Closed, GemingaError, Refused, Retry, Unavailable
 from ._framing import KEY_HEADER, VALUE_HEADER, split_name
 from .reasons import SchemaNotFound, Unauthenticated
@@ -34,12 +36,12 @@ class _Held:
     """The last one that has answered for it; None if the cluster is to be asked again."""
 
 
-def _refusal_in(term: Term, answer: Term | GemingaError) -> Refused | HeldBack | None:
+def _refusal_in(term: Term, id: int, answer: Term | GemingaError) -> Refused | HeldBack | None:
     """The registry's final refusal, None if it agrees, or HeldBack if the call is to be repeated."""
     if isinstance(answer, Refused) and answer.retry is Retry.NEVER and not isinstance(answer, Unauthenticated):
         return answer
     if isinstance(answer, GemingaError):
-        return HeldBack(f"a schema is not confirmed: {answer}")
+        return HeldBack(f"schema {id} is not confirmed: {answer}")
     return None if answer == term else HeldBack("the cluster is changing sides")
 
 
@@ -98,20 +100,20 @@ class HeldSchemas:
         if isinstance(term, GemingaError):
             return HeldBack(str(term))
 
-        async def call(method: str, request: RegisterSchemaRequest | GetSchemaRequest) -> Refused | HeldBack | None:
+        async def call(id: int, method: str, request: Proto) -> Refused | HeldBack | None:
             answer = await ask(f"/geminga.v1.Schemas/{method}", request.SerializeToString(), deadline - monotonic())
-            return _refusal_in(term, answer)
+            return _refusal_in(term, id, answer)
 
         for id, namespace, subject in keys:
             held = self._versions[id, namespace, subject]
             if term in (None, held.term):
                 continue
-            if isinstance(refused := await call("Register", held.request), HeldBack):
+            if isinstance(refused := await call(id, "Register", held.request), HeldBack):
                 return refused
             for get in GetSchemaRequest(id=id), GetSchemaRequest(guid=held.guid):
                 get.namespace = namespace
                 # The cluster may have a schema that this client may not register.
-                if isinstance(missing := refused and await call("Get", get), HeldBack):
+                if isinstance(missing := refused and await call(id, "Get", get), HeldBack):
                     return missing
                 if missing:
                     self.lost[namespace, get.id or get.guid] = held, str(refused)

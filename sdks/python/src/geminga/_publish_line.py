@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from math import inf
 
@@ -19,7 +19,7 @@ from ._queues import NO_TTL, QUEUES_LEVEL, needs_upgrade
 from ._records import Compression, compress, split
 from ._runtime import runtime
 from ._status import in_stream
-from ._unpack import remove_record
+from ._unpack import remove_records
 from .reasons import InvalidRequest, LayoutChanged, OutOfSequence, ProducerExpired, ProducerFenced, UnexpectedFrame
 from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Record, Route
 from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, PublishFrame, PublishReply
@@ -177,16 +177,17 @@ class PublishLine(Line[PublishReply]):
         batch = self._chain.in_flight(refused.hi_sequence)
         if batch is None or batch.work is not None or error.retry is not Retry.NEVER or refused.record >= batch.count:
             return False
-        self._fail_one(batch, refused.record, error)
+        self._fail_some(batch, {refused.record: error})
         if self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good=not batch.count):
             self._answer(batch, None)
         return True
 
-    def _fail_one(self, batch: Batch, place: int, error: GemingaError) -> None:
+    def _fail_some(self, batch: Batch, errors: Mapping[int, GemingaError]) -> None:
+        """Fails the messages at these places."""
         if not batch.removed:
-            runtime.log(logging.WARNING, "a message for %s failed: %s", self._settings.topic, error)
-        remove_record(batch, place, self._settings.compression)
-        batch.removed.append((place, _outcome(batch, error)))
+            runtime.log(logging.WARNING, "a message for %s failed: %s", self._settings.topic, errors[min(errors)])
+        remove_records(batch, errors, self._settings.compression)
+        batch.removed += [(place, _outcome(batch, errors[place])) for place in sorted(errors, reverse=True)]
 
     def _withhold(self) -> bool:
         """Fails the next batch's messages that name a lost schema, if any. A transaction's batch fails as a whole."""
@@ -195,13 +196,18 @@ class PublishLine(Line[PublishReply]):
             return False
         assert batch.frame is not None
         errors = (schemas.refuse(self._settings.topic, Record.FromString(body)) for body in split(batch.frame.batch))
-        refused = [(place, error) for place, error in enumerate(errors) if error]
+        refused = {place: error for place, error in enumerate(errors) if error}
         if refused and (batch.work is not None or len(refused) == batch.count):
-            self._fail_all([self._chain.skip()], refused[0][1])
-        else:
-            for place, error in reversed(refused):
-                self._fail_one(batch, place, error)
+            self._fail_all([self._chain.skip()], refused[min(refused)])
+        elif refused:
+            self._fail_some(batch, refused)
         return bool(refused)
+
+    def _renew(self, now: float) -> bool:
+        """Replaces the stream once its batches are answered. False if it is too new for that."""
+        if is_due := now >= self._opened_at + _LEVEL_AGE_MAX:
+            self.leave_by = now + _LEVEL_AGE_MAX
+        return is_due
 
     def on_left(self) -> None:
         self._chain.on_broken()
@@ -285,8 +291,7 @@ class PublishLine(Line[PublishReply]):
             elif skipped := self._chain.skip_failed():
                 self._answer(skipped, NotSent("its transaction has failed"))
             elif self._withhold():
-                if now >= self._opened_at + _LEVEL_AGE_MAX:  # a new stream asks the cluster again
-                    self.leave_by = now + _LEVEL_AGE_MAX
+                if self._renew(now):  # a new stream asks the cluster again
                     return now
             elif sending := self._chain.send():
                 prev, batch = sending
@@ -304,8 +309,7 @@ class PublishLine(Line[PublishReply]):
     def _seal(self, batch: Batch, now: float) -> None:
         if batch.needs_queues and self.feature_level < QUEUES_LEVEL:
             self._fail_all([batch], needs_upgrade("a priority or a TTL"))
-            if now >= self._opened_at + _LEVEL_AGE_MAX:  # the level may have risen, and only a new stream reports it
-                self.leave_by = now + _LEVEL_AGE_MAX
+            self._renew(now)  # the level may have risen, and only a new stream reports it
             return
         if batch.has_more_headers and self.feature_level == 0:
             # Later servers judge by themselves; the first release would store them, and drop them in a dead letter.

@@ -10,12 +10,11 @@ from time import monotonic
 from google.protobuf.message import DecodeError
 
 from ._backoff import Backoff
-from ._connections import Answer, Connections
-from ._errors import Damaged, GemingaError, Indeterminate, NotSent, Refused, Retry
-from ._held_schemas import HeldBack
+from ._connections import Answer, Connections, is_unsent
+from ._errors import Damaged, Indeterminate, NotSent, Retry
 from ._queues import SUBJECT_HEADER, checked_priority, needs_upgrade
 from ._records import Data, Headers, as_bytes, header_list, is_text
-from ._status import Distrusted, UnknownCall, retry_after
+from ._status import UnknownCall, retry_after
 from ._trace import injector
 from .reasons import InboxGone, InvalidRequest, NoReply
 from .v1 import messages_pb2 as wire
@@ -25,7 +24,6 @@ _ADDRESS = re.compile(r"(?:([^/]+/[^/]+)/)?[^/]*(inbox~[0-9a-f]{32}~[0-9a-f]{32}
 _TIMEOUT_MAX = 3600.0
 _ANSWER_MARGIN = 2.0  # the broker ends a request at its timeout; if it is silent for this much longer, the client does
 _REPLY_TIMEOUT = 30.0
-_NEVER_CONNECTED = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
 
 
 @dataclass(frozen=True)
@@ -98,13 +96,6 @@ def from_the_wire(message: wire.Message) -> Contents:
     )
 
 
-def _is_unsent(error: GemingaError) -> bool:
-    """Whether a request that failed in this way was certainly not published."""
-    if isinstance(error, Refused):
-        return error.retry_safe or "not_sent" in error.details
-    return isinstance(error, Distrusted | HeldBack) or any(sign in str(error) for sign in _NEVER_CONNECTED)
-
-
 async def send_request(
     connections: Connections, topic: str, message: wire.Message, timeout: float, needs_subscription: bool
 ) -> Reply:
@@ -127,7 +118,7 @@ async def send_request(
             raise needs_upgrade("a request")
         if isinstance(error, NoReply) or error.retry is Retry.NEVER:
             raise error
-        if not _is_unsent(error):
+        if not is_unsent(error):
             raise Indeterminate(f"the request may have been published: {error}")
         pause = backoff.pause(retry_after(error))
         if monotonic() + pause >= deadline:

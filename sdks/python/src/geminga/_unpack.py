@@ -1,5 +1,7 @@
 """Takes a batch that was not stored apart, so that its messages can be routed or sent again. No I/O."""
 
+from collections.abc import Collection
+
 from ._batcher import Batch, Entry
 from ._queues import NO_TTL
 from ._records import Compression, compress, split
@@ -20,16 +22,16 @@ def unpack(batch: Batch) -> list[tuple[Entry, tuple[int, int] | None]]:
     return messages
 
 
-def remove_record(batch: Batch, place: int, compression: Compression | None) -> None:
+def remove_records(batch: Batch, places: Collection[int], compression: Compression | None) -> None:
     """The batch keeps its sequences."""
     assert batch.frame is not None
     old = batch.frame.batch
-    plain = b"".join(b"\x0a" + varint(len(body)) + body for at, body in enumerate(split(old)) if at != place)
+    plain = b"".join(b"\x0a" + varint(len(body)) + body for at, body in enumerate(split(old)) if at not in places)
     old.ClearField("payload")
     batch.frame = type(batch.frame)(batch=old)  # a message frees a replaced value only with itself
     frame = batch.frame.batch
     frame.codec, payload = compress(plain, compression)
-    frame.payload, frame.uncompressed_size, frame.count = payload, len(plain), frame.count - 1
+    frame.payload, frame.uncompressed_size, frame.count = payload, len(plain), frame.count - len(places)
     batch.size = len(payload)
     for _, column in frame.index.ListFields():
-        del column[place]
+        column[:] = [value for at, value in enumerate(column) if at not in places]
