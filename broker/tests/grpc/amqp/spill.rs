@@ -6,9 +6,9 @@ use super::{connections::resource_error, *};
 
 const SPILLED: &str = "geminga_inboxes_spilled_bytes";
 
-/// Numbered bodies. An exclusive queue's memory holds two of them, and a block of the spill file about thirty.
-fn bodies(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
-    numbers.into_iter().map(|number| format!("{number:.<4000}")).collect()
+/// A numbered body. An exclusive queue's memory holds two of them, and a block of the spill file about thirty.
+fn body(number: usize) -> String {
+    format!("{number:.<4000}")
 }
 
 /// The numbers of bodies that are shown with their tags.
@@ -37,8 +37,9 @@ async fn own_queue(
 
 /// Publishes the numbers below `count`, and returns whether the last is confirmed.
 async fn fill(wire: &mut Wire, count: usize, properties: impl Fn(usize) -> Properties) -> bool {
-    for (number, body) in bodies(0..count).iter().enumerate() {
-        wire.write(&message(2, &to("own"), &properties(number), body)).await;
+    // One body at a time: the broker shares this thread, and takes a long computation for a pause.
+    for number in 0..count {
+        wire.write(&message(2, &to("own"), &properties(number), &body(number))).await;
     }
     wire.confirmed(2, count as u64).await.expect("answered")
 }
