@@ -85,11 +85,7 @@ impl Broker {
         let mirrors = Mirrors::start(core.access(), metrics.mirrors);
         let handle = core.handle().clone();
 
-        let pairings = core.access().cached_pairings().clone();
-        let has_standby: geminga_kafka::HasStandby = Box::new(move |name| {
-            pairings.get(name).is_some_and(|it| !it.is_standby && !it.peer_cluster_id.is_empty())
-        });
-        let kafka = Kafka::new(handle.clone(), has_standby, metrics.kafka);
+        let kafka = Kafka::new(handle.clone(), metrics.kafka);
         core.register(kafka.clone());
         core.register(Pulsar::new(handle.clone(), metrics.pulsar));
         let remoting = Remoting::new(handle.clone(), metrics.rocketmq.clone());

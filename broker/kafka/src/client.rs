@@ -1,6 +1,6 @@
 //! An authenticated Kafka client and its default namespace.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use geminga_kafka_protocol::{Code, RequestHeader, group, wire::Uuid};
 use geminga_proto::{
@@ -28,6 +28,8 @@ pub(super) struct Client {
     pub(super) share: super::share::Slot,
     /// The partitions that its connection fetches.
     pub(super) fetches: super::fetch::Slot,
+    /// Its connection has listed the groups, as monitors and admin tools do.
+    pub(super) lists_groups: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -38,6 +40,7 @@ impl Client {
             namespace,
             share: super::share::Slot::default(),
             fetches: super::fetch::Slot::default(),
+            lists_groups: Arc::default(),
         }
     }
 

@@ -39,7 +39,6 @@ mod users;
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, future::BoxFuture, stream};
-use geminga_proto::names::NamespaceName;
 
 pub use self::metrics::KafkaMetrics;
 use geminga_core::{
@@ -50,14 +49,10 @@ use geminga_core::{
 /// Partitions or topics of one request that are worked on at the same time.
 const AT_ONCE: usize = 32;
 
-/// Whether a namespace is writable here and has a standby cluster, as last seen.
-pub type HasStandby = Box<dyn Fn(&NamespaceName) -> bool + Send + Sync>;
-
 /// The state that all Kafka clients of a broker share.
 pub struct Kafka {
     core: CoreHandle,
     brokers: Brokers,
-    has_standby: HasStandby,
     metrics: KafkaMetrics,
     producer_ids: ProducerIds,
     groups: groups::Groups,
@@ -66,11 +61,10 @@ pub struct Kafka {
 
 impl Kafka {
     #[must_use]
-    pub fn new(core: CoreHandle, has_standby: HasStandby, metrics: KafkaMetrics) -> Arc<Self> {
+    pub fn new(core: CoreHandle, metrics: KafkaMetrics) -> Arc<Self> {
         core.set_kafka_configurator(configs::configure);
         Arc::new(Self {
             brokers: core.brokers(KAFKA),
-            has_standby,
             metrics,
             producer_ids: core.producer_ids(KAFKA),
             groups: groups::Groups::new(core.group_memory()),

@@ -75,12 +75,19 @@ impl Login {
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
         let session = self.accepted.log_in(Credentials::Of(&known), &namespace).await?;
         self.revoked = session.revoked();
-        let (share, fetches) = self
+        let (share, fetches, lists_groups) = self
             .client
             .as_ref()
-            .map(|before| (before.share.clone(), before.fetches.clone()))
+            .map(|before| {
+                (before.share.clone(), before.fetches.clone(), Arc::clone(&before.lists_groups))
+            })
             .unwrap_or_default();
-        Ok(Client { share, fetches, ..Client::new(Arc::clone(&self.kafka), session, namespace) })
+        Ok(Client {
+            share,
+            fetches,
+            lists_groups,
+            ..Client::new(Arc::clone(&self.kafka), session, namespace)
+        })
     }
 
     /// Begins SASL, also to reauthenticate a connection whose token is about to expire (KIP-368).

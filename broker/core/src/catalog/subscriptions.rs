@@ -115,6 +115,13 @@ impl Subscription {
     /// Begins the attributes of a subscription whose filter RocketMQ consumers have set. No protobuf message begins with a zero, so no
     /// other protocol takes these attributes for its own.
     pub const ROCKETMQ_MARK: &[u8] = b"\0rocketmq";
+    /// The attributes of a group's subscription before its first commit.
+    pub(crate) const RESERVED_MARK: &[u8] = b"\0reserved";
+
+    /// Whether it only records, for a standby, that a group may be reading the topic (SB4). It keeps no messages.
+    pub fn is_reserved(&self) -> bool {
+        self.group_seen_at_ms.is_some() && self.attributes.starts_with(Self::RESERVED_MARK)
+    }
 
     /// Whether its filter settles messages only while a consumer waits for some (L11).
     pub(crate) fn filters_on_demand(&self) -> bool {

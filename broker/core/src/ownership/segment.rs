@@ -96,6 +96,7 @@ pub(crate) struct Known {
     pub is_always_on: bool,
     /// It only holds the dead letters of other subscriptions.
     pub is_placeholder: bool,
+    pub is_reserved: bool,
 }
 
 /// A segment on its way to another broker.
@@ -338,7 +339,12 @@ impl Segment {
         let (kind, is_always_on) =
             (subscription.settings.r#type(), queue_settings::is_always_on(queue));
         let (revision, is_placeholder) = (*revision, subscription.flags.is_placeholder);
-        all.insert(*id, Known { name: name.clone(), kind, revision, is_always_on, is_placeholder });
+        let is_reserved = subscription.is_reserved();
+        all.insert(
+            *id,
+            Known { name: name.clone(), kind, revision, is_always_on, is_placeholder, is_reserved },
+        );
+        self.ledger.set_reserved(*id, is_reserved);
         self.ledger.set_share_group(*id, subscription.is_of_share_group());
         self.ledger.set_length_limit(*id, queue_settings::refusing_limit(name, queue));
         self.ledger.set_takes_overdue(*id, queue.expired() == ExpiredAction::DeadLetter);

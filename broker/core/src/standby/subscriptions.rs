@@ -37,6 +37,9 @@ pub(super) async fn of(context: &Context, segment: &Segment) -> Result<Vec<u64>,
 
 /// Those of these that the cache does not show on the segment, ascending.
 pub(crate) fn missing(context: &Context, id: SegmentId, wanted: &[u64]) -> Vec<u64> {
+    if wanted.is_empty() {
+        return Vec::new();
+    }
     let cache = &context.metadata_cache;
     let mut missing: BTreeSet<u64> = wanted.iter().copied().collect();
     for name in cache.subscription_names(id.topic) {

@@ -65,7 +65,10 @@ pub(crate) fn has_changed(shared: &Context, segment: &Segment, name: &Subscripti
     };
     segment.known_subscription(cached.id).is_some_and(|known| {
         known.revision < cached.revision
-            && (known.is_always_on || is_always_on(&cached.queue) || cached.flags.is_temporary)
+            && (known.is_always_on
+                || known.is_reserved
+                || is_always_on(&cached.queue)
+                || cached.flags.is_temporary)
     })
 }
 
@@ -90,8 +93,8 @@ pub(crate) async fn keep_running(shared: SharedContext) {
                     && !segment.is_standby();
                 // A change during the segment's load reached neither the load nor the segment.
                 let name = &known.name;
-                let is_behind =
-                    (is_watched || known.is_always_on) && has_changed(&shared, &segment, name);
+                let is_behind = (is_watched || known.is_always_on || known.is_reserved)
+                    && has_changed(&shared, &segment, name);
                 if (must_start || is_behind)
                     && let Err(refusal) = reread(&shared, &segment, name).await
                 {

@@ -1,6 +1,6 @@
 //! Groups for admin clients. A native subscription is not a group, unless a Kafka group was the last to commit to it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use geminga_kafka_protocol::{
     Code, RequestHeader,
@@ -114,6 +114,7 @@ pub(crate) async fn list(
     request: ListGroupsRequest,
     header: &RequestHeader,
 ) -> ListGroupsResponse {
+    client.lists_groups.store(true, Ordering::Relaxed);
     let mut groups = own_groups(client);
     for group in crate::share::listed(client) {
         groups.entry(group.group_id.clone()).or_insert(group);
@@ -153,6 +154,7 @@ fn own_groups(client: &Client) -> BTreeMap<String, ListedGroup> {
     for topic in client.topics() {
         for found in client.session.cached_subscriptions(&topic) {
             if found.has_external_offsets()
+                && !found.is_reserved()
                 && let Some(group) = names::group_of(&found.name)
                 && !groups.contains_key(&group)
                 && client.kafka.other_coordinator((&client.namespace, &group)).is_none()

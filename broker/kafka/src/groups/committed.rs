@@ -1,6 +1,5 @@
 //! OffsetFetch. Any broker answers it, unless it has `require_stable` (KIP-447). The group's coordinator then stamps the read with its
 //! fence, so that no transaction of an earlier member can commit an offset after its successor has read one (TX15).
-//! The coordinator also answers a request that may create a subscription (SB4).
 
 use geminga_core::{CursorOf, StableOffset, Subscription, Topic};
 use geminga_kafka_protocol::{
@@ -12,7 +11,7 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{access::Action, names::SubscriptionName, reason::Reason, storage::v1::Commit};
 
-use super::{Turn, names, offsets::subscribed, standby::unsubscribed, turn};
+use super::{Turn, names, offsets::subscribed, standby::reserve_named, turn};
 use crate::{
     client::{Client, partition},
     distinct,
@@ -44,8 +43,8 @@ pub(crate) async fn fetch_offsets(
 ) -> OffsetFetchResponse {
     let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
     let answer = |asked: OffsetFetchGroup| async move {
-        match require_stable || !unsubscribed(client, &asked).is_empty() {
-            true => Box::pin(at_coordinator(client, asked, require_stable, header)).await,
+        match require_stable {
+            true => Box::pin(at_coordinator(client, asked, header)).await,
             false => of_group(client, asked, None).await,
         }
     };
@@ -64,12 +63,11 @@ pub(crate) async fn fetch_offsets(
 async fn at_coordinator(
     client: &Client,
     asked: OffsetFetchGroup,
-    require_stable: bool,
     header: &RequestHeader,
 ) -> CommittedGroup {
     let request = OffsetFetchRequest {
         groups: vec![asked.clone()],
-        require_stable,
+        require_stable: true,
         ..OffsetFetchRequest::default()
     };
     let relayed = RequestHeader { version: GROUPS_SINCE, ..header.clone() };
@@ -78,32 +76,15 @@ async fn at_coordinator(
         // A client that may only describe the group is nobody's successor.
         Ok(Turn::Here(group)) if group.check_name(Action::Consume).is_err() => Ok(0),
         Ok(Turn::Here(group)) => {
-            match Box::pin(group.subscribe(unsubscribed(client, &asked), require_stable)).await {
-                Ok(()) if require_stable => client
-                    .kafka
-                    .groups
-                    .with_fence(&group.key, 0, |_, _| ())
-                    .map(|((), fence)| fence),
-                other => other.map(|()| 0),
-            }
+            client.kafka.groups.with_fence(&group.key, 0, |_, _| ()).map(|((), fence)| fence)
         }
         Err(failure) => Err(failure),
     };
     let error_code = match stamp {
-        Ok(stamp) => return of_group(client, asked, require_stable.then_some(stamp)).await,
+        Ok(stamp) => return of_group(client, asked, Some(stamp)).await,
         Err(failure) => client.tell(failure.of_group()).0,
     };
-    // Version 1 has neither `require_stable` nor a code for the whole group.
-    let refused = |index: i32| of_partition(client, index, StableOffset::Stable(None), error_code);
-    let topics = asked.topics.filter(|_| !require_stable).unwrap_or_default();
-    let topics = topics.into_iter().map(|topic| CommittedTopic {
-        name: topic.name,
-        partitions: distinct(topic.partition_indexes, |index| *index)
-            .into_iter()
-            .map(refused)
-            .collect(),
-    });
-    CommittedGroup { group_id: asked.group_id, topics: topics.collect(), error_code }
+    CommittedGroup { group_id: asked.group_id, topics: Vec::new(), error_code }
 }
 
 /// Without topics it returns every offset of the group. A transient error is reported for the whole group, since clients retry only
@@ -114,6 +95,13 @@ async fn of_group(
     stamp: Option<u64>,
 ) -> CommittedGroup {
     let (name, lists_all) = (names::subscription_of(&group_id), asked.is_none());
+    let name = match (name, &asked) {
+        (Ok(name), Some(named)) => {
+            let reserved = Box::pin(reserve_named(client, &name, named)).await;
+            reserved.map(|()| name)
+        }
+        (name, _) => name,
+    };
     let asked = asked.unwrap_or_else(|| {
         let topics = name
             .iter()

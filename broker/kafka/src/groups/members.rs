@@ -152,6 +152,7 @@ pub(crate) async fn heartbeat(
             .kafka
             .groups
             .with(&group.key, 0, |members, now_ms| members.heartbeat(&request, now_ms))?;
+        group.reserve_for_members();
         Ok(HeartbeatResponse { error_code, throttle_time_ms: 0 })
     };
     let response = heard.await.unwrap_or_else(|failure| HeartbeatResponse {
@@ -215,6 +216,8 @@ pub(crate) async fn consumer_heartbeat(
         group.flush().await?;
         if leaves {
             group.attend().await;
+        } else {
+            group.reserve_for_members();
         }
         Ok(response)
     };

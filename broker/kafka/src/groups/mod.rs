@@ -4,7 +4,7 @@
 //!
 //! - `stored`: loads and writes the members, within the tenant's `budget`;
 //! - `table`: the groups of this broker; `keeper`: their timers; `attend`: reports their readers to segments;
-//! - `standby`: creates subscriptions before the first commit;
+//! - `standby`: reserves subscriptions before the first commit;
 //! - `names`: a group's subscription; `members`, `offsets`, `committed`, `admin`: the requests.
 
 mod admin;

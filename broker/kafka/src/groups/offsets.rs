@@ -49,6 +49,11 @@ fn codes(name: String, indexes: impl Iterator<Item = i32>, error_code: Code) -> 
     }
 }
 
+/// The settings of a group's subscription.
+pub(super) fn settings() -> SubscriptionSettings {
+    SubscriptionSettings { r#type: SubscriptionType::Failover.into(), ..Default::default() }
+}
+
 /// A request to commit, in a transaction if it has a holder.
 struct Committing {
     request: OffsetCommitRequest,
@@ -321,20 +326,17 @@ impl Coordinated<'_> {
         Ok((topic, subscription))
     }
 
-    /// The group's subscription of a topic, which is created if it is missing.
-    pub(super) async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
+    /// The group's subscription of a topic, which is created if it is missing or only reserved.
+    async fn subscription_of(&self, topic: &Topic) -> Result<Subscription, Refusal> {
         let (session, name) = (&self.client.session, &self.subscription);
-        if let Some(cached) =
-            session.cached_subscription(topic, name).filter(|cached| cached.state == State::Ready)
+        if let Some(cached) = session
+            .cached_subscription(topic, name)
+            .filter(|cached| cached.state == State::Ready && !cached.is_reserved())
         {
             return Ok(cached);
         }
-        let settings = SubscriptionSettings {
-            r#type: SubscriptionType::Failover.into(),
-            ..Default::default()
-        };
         let made = session
-            .create_group_subscription(topic, name, GroupStart::Earliest, Some(&settings))
+            .create_group_subscription(topic, name, GroupStart::Earliest, Some(&settings()))
             .await?;
         self.attend().await;
         Ok(made)

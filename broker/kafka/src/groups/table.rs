@@ -107,6 +107,8 @@ pub(super) struct Entry {
     pub(super) attended: Arc<tokio::sync::Mutex<Attended>>,
     /// The last report found native consumers.
     pub(super) is_taken: bool,
+    /// No heartbeat reserves subscriptions before this time.
+    pub(super) reserve_at_ms: u64,
 }
 
 impl Entry {

@@ -115,6 +115,13 @@ impl Shared {
         cursor.has_no_offset() && self.is_external(id, cursor)
     }
 
+    /// Whether the cursor keeps no messages: it moves out of the way of a trim (M3). A standby does not know which cursors are external.
+    pub(super) fn is_reserved(&self, id: SubscriptionId, cursor: &Cursor) -> bool {
+        cursor.has_no_offset()
+            && (self.role().is_standby || self.is_external(id, cursor))
+            && self.reserved.lock().contains(&id)
+    }
+
     /// Whether the cursor is that of an external consumer that is not connected.
     pub(super) fn has_departed(&self, id: SubscriptionId, cursor: &Cursor) -> bool {
         let until = self.external.lock().get(&id).copied();
@@ -230,6 +237,16 @@ impl ManagedLedger {
         match is_share_group {
             true => groups.insert(subscription),
             false => groups.remove(&subscription),
+        };
+    }
+
+    /// Marks the subscription of an external consumer that has never committed on any segment. While it has no offset, it keeps no
+    /// messages. The mark is not stored.
+    pub fn set_reserved(&self, subscription: SubscriptionId, is_reserved: bool) {
+        let mut reserved = self.shared.reserved.lock();
+        match is_reserved {
+            true => reserved.insert(subscription),
+            false => reserved.remove(&subscription),
         };
     }
 

@@ -162,6 +162,8 @@ pub(crate) struct Shared {
     external: Mutex<BTreeMap<SubscriptionId, tokio::time::Instant>>,
     /// Subscriptions that only a share group has used.
     share_groups: Mutex<BTreeSet<SubscriptionId>>,
+    /// Subscriptions of external consumers that have never committed. No other lock is taken while this one is held.
+    reserved: Mutex<BTreeSet<SubscriptionId>>,
     /// The time until which a reader without a cursor is assumed to follow the tail.
     followed_until: Mutex<Option<tokio::time::Instant>>,
     /// See [`ManagedLedger::note_clients`].
@@ -318,6 +320,7 @@ pub(crate) fn start(
         traffic: traffic::TrafficCounters::default(),
         external: Mutex::default(),
         share_groups: Mutex::default(),
+        reserved: Mutex::default(),
         followed_until: Mutex::default(),
         clients_until: Mutex::default(),
         ended_streams: Mutex::default(),

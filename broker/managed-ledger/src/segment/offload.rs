@@ -100,6 +100,8 @@ impl Owner {
         }
         let is_policy_checked =
             self.old_ledgers.checked_policy.take().as_ref() == Some(&planned_by);
+        // Reserved cursors move first, and likewise only by a checked policy.
+        let trim = if trim > 0 && is_policy_checked { self.move_reserved(trim) } else { trim };
         if trim > 0 {
             return Some(self.find_cut(trim).unwrap_or_else(|| match is_policy_checked {
                 true => self.trim_data(trim, planned_by),

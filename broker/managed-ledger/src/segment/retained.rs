@@ -73,7 +73,7 @@ impl ManagedLedger {
         let (share_groups, now_ms) = (shared.share_groups.lock().clone(), shared.now_ms());
         let (mut slowest, mut expired_messages) = (None::<(Offset, SubscriptionId)>, 0);
         let (dues, cursors) = (shared.dues.lock(), shared.cursors.lock());
-        for (id, cursor) in cursors.iter() {
+        for (id, cursor) in cursors.iter().filter(|(id, one)| !shared.is_reserved(**id, one)) {
             let is_group = share_groups.contains(id) || shared.is_external(*id, cursor);
             let below = if is_group { expired_for_groups } else { expired };
             let (settled, offsets) = (cursor.settled_above(), cursor.offsets_below(below));

@@ -219,7 +219,7 @@ impl Settling {
     }
 
     /// The first offset that some cursor has not settled, including a cursor that is about to be created, a seek in progress and
-    /// a pending commit (M3).
+    /// a pending commit (M3). Reserved cursors do not count.
     pub(super) fn slowest_cursor(&self) -> Option<Offset> {
         let opening = self.in_flight().filter_map(|change| match change {
             Resolved::Create(_, cursor) => Some(cursor.mark_delete_next()),
@@ -236,7 +236,8 @@ impl Settling {
         });
         let cursors = self.shared.cursors.lock();
         let commits = cursors.values().flat_map(|cursor| cursor.pending_acks().commit_targets());
-        cursors.values().map(Cursor::mark_delete_next).chain(commits).chain(opening).min()
+        let keeping = cursors.iter().filter(|(id, one)| !self.shared.is_reserved(**id, one));
+        keeping.map(|(_, one)| one.mark_delete_next()).chain(commits).chain(opening).min()
     }
 
     /// The changes that are decided and not durable yet.

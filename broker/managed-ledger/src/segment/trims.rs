@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Entry};
-use geminga_proto::ids::{EntryId, LedgerId, Offset};
+use geminga_proto::ids::{EntryId, LedgerId, Offset, SubscriptionId};
 
 use super::{
     changes::Job,
@@ -19,6 +19,7 @@ use crate::{
     list::{Counts, LEDGERS_PER_CHANGE, Log},
     policy_keys::PolicyKeys,
     read::chunks::CUT_BYTES_MAX,
+    types::Settlement,
 };
 
 /// The reason given when a trim is cancelled while it is still reading.
@@ -99,6 +100,32 @@ impl Owner {
         let mut passed = self.old_ledgers.cut_messages.range(..=slowest);
         let owed = passed.find(|(_, until)| slowest < **until);
         Some(owed.map_or(slowest, |(cut, _)| Offset(cut.0.saturating_sub(1))))
+    }
+
+    /// The number of the first `count` ledgers that all reserved cursors have passed. If that is none, they begin to move past
+    /// all of these. They stay in a compacted view, which no trim removes.
+    pub(super) fn move_reserved(&mut self, count: usize) -> usize {
+        let list = self.changes.list();
+        if !list.compacted.is_empty() {
+            return count;
+        }
+        let end = list.data[count - 1].end();
+        let behind: Vec<(SubscriptionId, Offset)> = {
+            let cursors = self.shared.cursors.lock();
+            let reserved = cursors.iter().filter(|(id, one)| self.shared.is_reserved(**id, one));
+            reserved
+                .map(|(id, one)| (*id, one.mark_delete_next()))
+                .filter(|(_, at)| *at < end)
+                .collect()
+        };
+        let slowest = behind.iter().map(|(_, at)| *at).fold(end, Offset::min);
+        let passed = list.data.iter().take(count).take_while(|row| row.end() <= slowest).count();
+        if passed == 0 {
+            for (id, _) in behind {
+                self.move_cursor(id, Settlement::UpTo(Offset(end.0 - 1)), 0);
+            }
+        }
+        passed
     }
 
     /// A trim hides its ledgers from readers as soon as it begins, so an outdated policy must not begin one.

@@ -405,3 +405,41 @@ async fn a_policy_whose_stored_form_has_changed_deletes_nothing() {
     pass(100.0).await;
     assert!(log.log_start() > Offset(0) && world.list().await.first_offset > Offset(0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reserved_cursor_keeps_only_what_the_topic_would_keep_without_it() {
+    for (is_reserved, offset, retention_ms, is_trimmed) in [
+        (true, None, Some(HOUR_MS), true),
+        (true, None, Some(3 * HOUR_MS), false),
+        (true, None, None, false),
+        (true, Some(0), Some(HOUR_MS), false),
+        (false, None, Some(HOUR_MS), false),
+    ] {
+        let world = World::new().await;
+        // The takeover closes a ledger, which a trim can take.
+        let first = world.node();
+        send_ten(&first.load().await, "old").await;
+        first.kill();
+        world.clock.jump(2 * HOUR_MS as i64);
+        let second = node(&world);
+        let log = second.load().await;
+        log.set_reserved(GROUP, is_reserved);
+        make_group(&log).await;
+        if let Some(offset) = offset {
+            commit(&log, offset, false).await;
+        }
+        send_ten(&log, "new").await;
+        log.set_policy(TierPolicy { retention_ms, ..TierPolicy::default() });
+        pass(120.0).await;
+        let start = Offset(if is_trimmed { 10 } else { 0 });
+        assert_eq!(
+            (log.first_offset(), log.mark_delete_next(GROUP), log.has_no_offset(GROUP)),
+            (start, Some(start), offset.is_none()),
+            "{is_reserved} {offset:?} {retention_ms:?}"
+        );
+    }
+}
+
+async fn send_ten(log: &ManagedLedger, name: &'static str) {
+    send(log, &mut Producer::named(log, name, 1).await, 10).await;
+}

@@ -3,8 +3,8 @@
 use geminga_kafka_protocol::{
     Code,
     messages::{
-        ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, JoinGroupRequest, OffsetFetchGroup,
-        OffsetFetchRequest, Protocol, TopicIndexes,
+        ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, HeartbeatRequest, JoinGroupRequest,
+        ListGroupsRequest, OffsetFetchGroup, OffsetFetchRequest, Protocol, TopicIndexes,
     },
 };
 use geminga_proto::names::SubscriptionName;
@@ -41,8 +41,8 @@ fn has_peer(side: &Side) -> bool {
     pairing.is_some_and(|it| !it.peer_cluster_id.is_empty())
 }
 
-/// Gives the groups `classic` and `consumer` a member of that protocol, which reads [`TOPIC`].
-async fn join_both(wire: &mut Wire) {
+/// Gives the groups `classic` and `consumer` a member of that protocol, which reads [`TOPIC`]. Returns their next heartbeats.
+async fn join_both(wire: &mut Wire) -> (HeartbeatRequest, ConsumerGroupHeartbeatRequest) {
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8], TOPIC.as_bytes()].concat().into();
     let join = JoinGroupRequest {
         group_id: "classic".into(),
@@ -53,7 +53,14 @@ async fn join_both(wire: &mut Wire) {
         protocols: vec![Protocol { name: "range".into(), metadata }],
         ..Default::default()
     };
-    assert_eq!(wire.ask(join).await.error_code, Code::NONE);
+    let joined = wire.ask(join).await;
+    assert_eq!(joined.error_code, Code::NONE);
+    let classic = HeartbeatRequest {
+        group_id: "classic".into(),
+        generation_id: joined.generation_id,
+        member_id: joined.member_id,
+        group_instance_id: Some("a".into()),
+    };
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: "consumer".into(),
         member_id: "a".into(),
@@ -62,7 +69,13 @@ async fn join_both(wire: &mut Wire) {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    assert_eq!(wire.ask(heartbeat).await.error_code, Code::NONE);
+    assert_eq!(wire.ask(heartbeat.clone()).await.error_code, Code::NONE);
+    (classic, heartbeat)
+}
+
+async fn listed(wire: &mut Wire) -> Vec<String> {
+    let groups = wire.ask(ListGroupsRequest::default()).await.groups;
+    groups.into_iter().map(|group| group.group_id).collect()
 }
 
 #[tokio::test]
@@ -71,23 +84,31 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
     for topic in [TOPIC, OUTPUT] {
         regions.east.client().await.topic(topic, 1).await;
     }
-    Box::pin(regions.pair()).await;
     let mut wire = Wire::to(regions.east.broker()).await;
-    join_both(&mut wire).await;
+    let (classic, consumer) = join_both(&mut wire).await;
+    Box::pin(regions.pair()).await;
+    // These members are older than the mirror, so they do not ask for offsets again.
+    eventually("their heartbeats reserve subscriptions", async || {
+        let mut wire = Wire::to(regions.east.broker()).await;
+        wire.ask(classic.clone()).await;
+        wire.ask(consumer.clone()).await;
+        is_subscribed(&regions.east, "classic", TOPIC).await
+            && is_subscribed(&regions.east, "consumer", TOPIC).await
+    })
+    .await;
     for group in ["classic", "consumer"] {
-        for topic in [TOPIC, OUTPUT] {
-            assert_eq!(wire.committed(group, topic, 0).await, NO_OFFSET, "{group}");
-        }
+        assert_eq!(wire.committed(group, TOPIC, 0).await, NO_OFFSET, "{group}");
         assert!(!is_subscribed(&regions.east, group, OUTPUT).await, "{group}");
     }
-    assert_eq!(stable_offset(&mut wire, "assigned", TOPIC).await, NO_OFFSET);
+    assert_eq!(wire.committed("assigned", TOPIC, 0).await, NO_OFFSET);
+    assert_eq!(stable_offset(&mut wire, "stable", TOPIC).await, NO_OFFSET);
     publish(&regions.east, 3).await;
     eventually("they are copied", async || offsets(&regions.west, TOPIC).await.contains(&0)).await;
     regions.east.kill().await;
     force(&regions.west).await;
 
     let mut wire = Wire::to(regions.west.broker()).await;
-    for group in ["classic", "consumer", "assigned"] {
+    for group in ["classic", "consumer", "assigned", "stable"] {
         assert_eq!(wire.committed(group, TOPIC, 0).await, (Code::NONE, 0), "{group}");
     }
 }
@@ -97,7 +118,9 @@ async fn a_read_of_offsets_subscribes_only_a_consumer_and_only_with_a_standby() 
     let cluster = Cluster::start_with(listens).await;
     let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
     eventually("it has a standby", async || has_peer(&side)).await;
-    assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
+    let mut monitor = Wire::to(cluster.broker()).await;
+    assert!(listed(&mut monitor).await.is_empty());
+    assert_eq!(monitor.committed("g", "t", 0).await, NO_OFFSET);
     assert!(!is_subscribed(&cluster, "g", types::TOPIC).await);
     for topic in ["missing", "t"] {
         assert_eq!(stable_offset(&mut wire, "g", topic).await, NO_OFFSET);
@@ -111,6 +134,19 @@ async fn a_read_of_offsets_subscribes_only_a_consumer_and_only_with_a_standby() 
     eventually("it has none", async || !has_peer(&side)).await;
     assert_eq!(stable_offset(&mut wire, "g", "t").await, NO_OFFSET);
     assert!(!is_subscribed(&cluster, "g", types::TOPIC).await);
+}
+
+#[tokio::test]
+async fn a_reserved_subscription_is_listed_as_a_group_from_its_first_commit() {
+    let cluster = Cluster::start_with(listens).await;
+    let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
+    eventually("it has a standby", async || has_peer(&side)).await;
+    assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
+    eventually("it is reserved", async || is_subscribed(&cluster, "g", types::TOPIC).await).await;
+    assert!(listed(&mut wire).await.is_empty());
+    assert_eq!(wire.commit("g", "t", 0, 0).await, Code::NONE);
+    let is_listed = async || listed(&mut Wire::to(cluster.broker()).await).await == ["g"];
+    eventually("it is listed", is_listed).await;
 }
 
 #[tokio::test]

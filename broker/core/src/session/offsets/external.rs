@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use geminga_proto::{
     KAFKA_APPLICATIONS_SINCE,
@@ -35,6 +36,8 @@ pub type GroupConfig = BTreeMap<String, String>;
 pub enum GroupStart {
     Earliest,
     Latest,
+    /// As `Earliest`, but [`Subscription::is_reserved`] holds until it is created again with another start.
+    Reserved,
     /// Only for the type shared.
     TimeMs(u64),
 }
@@ -107,20 +110,27 @@ impl Session {
             settings,
             queue: None,
         };
-        let beginning = Beginning { of_group: true, ..(stored_start, true).into() };
+        let reserves = matches!(start, GroupStart::Reserved);
+        let attributes =
+            if reserves { Bytes::from_static(Subscription::RESERVED_MARK) } else { Bytes::new() };
+        let beginning = Beginning { of_group: true, attributes, ..(stored_start, true).into() };
         let settings = request.settings.as_ref();
         let create = async {
             shared.require(Feature::Kafka).await?;
             let GroupStart::TimeMs(ms) = start else {
-                return lifecycle::create_subscription(
-                    shared,
-                    topic,
-                    name,
-                    beginning,
-                    settings,
-                    &[],
-                )
-                .await;
+                let made =
+                    lifecycle::create_subscription(shared, topic, name, beginning, settings, &[])
+                        .await?;
+                if reserves || !made.is_reserved() {
+                    return Ok(made);
+                }
+                let claim = |found: &mut Subscription| {
+                    if found.is_reserved() {
+                        found.attributes.clear();
+                    }
+                    Ok(())
+                };
+                return Box::pin(lifecycle::update_subscription(shared, topic, name, claim)).await;
             };
             // No member fetches before it is Ready, and a failure leaves it Creating: so the next call seeks again.
             let begun =
@@ -146,8 +156,9 @@ impl Session {
         };
         let made = self.administer(&request, create).await?;
         let cached = || shared.metadata_cache.subscription(topic.id, name);
-        self.until_subscriptions(|| cached().is_some_and(|found| found.state == State::Ready))
-            .await;
+        let is_made =
+            |found: Subscription| found.state == State::Ready && (reserves || !found.is_reserved());
+        self.until_subscriptions(|| cached().is_some_and(is_made)).await;
         Ok(made)
     }
 
@@ -212,6 +223,13 @@ impl Session {
 }
 
 impl CoreHandle {
+    /// Whether a namespace is writable here and has a standby cluster, as last seen.
+    #[must_use]
+    pub fn has_standby(&self, namespace: &NamespaceName) -> bool {
+        let pairing = self.shared.catalog.pairings().get(namespace);
+        pairing.is_some_and(|it| !it.is_standby && !it.peer_cluster_id.is_empty())
+    }
+
     /// A topic and its ready subscription from the metadata cache, for a group's coordinator.
     #[must_use]
     pub fn ready_subscription(
