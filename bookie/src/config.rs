@@ -144,7 +144,7 @@ impl Default for BookieConfig {
             short_bytes: 56 << 10, // below the SDKs' full batches, and 18 reads for a MiB
             small_table_rows: 100_000,
             check_every: Duration::from_secs(14 * 24 * 3_600),
-            maintenance_bytes_per_second: 50 << 20,
+            maintenance_bytes_per_second: 64 << 20,
             free_files_max: 64,
             bundles: BUNDLES,
             disk: DiskLimits::default(),

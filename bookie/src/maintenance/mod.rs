@@ -159,7 +159,7 @@ async fn move_once(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result
     Ok(true)
 }
 
-/// The I/O rate of maintenance. A move counts each byte twice, and sorting has to be faster than interleaved entries arrive.
+/// The I/O rate of maintenance. A move reads, writes and verifies each byte, and sorting has to be faster than interleaved entries arrive.
 fn bytes_per_second(shared: &BookieState) -> u64 {
     let since_ms = shared.clock.now().0.saturating_sub(RECENT_SECONDS * 1_000);
     let core = shared.core();
@@ -168,7 +168,7 @@ fn bytes_per_second(shared: &BookieState) -> u64 {
     }
     let recent = core.files.values().filter(|info| info.sealed_ms >= since_ms && is_unsorted(info));
     let arriving = recent.map(|info| info.live).sum::<u64>() / RECENT_SECONDS;
-    shared.config.maintenance_bytes_per_second.max(2 * core.written_per_second).max(4 * arriving)
+    shared.config.maintenance_bytes_per_second.max(3 * core.written_per_second).max(6 * arriving)
 }
 
 /// Files with rows in index files count as unsorted, since only their move removes those.

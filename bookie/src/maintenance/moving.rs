@@ -499,34 +499,41 @@ async fn fill(
     let finish = move |shared: &BookieState| {
         target.sync()?;
         write_entry_rows(shared, number, &rows)?;
-        if read_back(shared, number, &*target, &lengths, buffer) != Some(rows.len()) {
-            return Err(unread("a run"));
-        }
-        shared.crash.pass(CrashPoint::RunSynced)?;
+        target.evict().map_err(|_| unread("a run"))?;
         Ok(rows)
     };
-    shared.run(&shared.maintenance_io, finish).await
+    let rows = shared.run(&shared.maintenance_io, finish).await?;
+    let (mut position, mut records) = (0u64, 0usize);
+    for length in lengths {
+        let source = Arc::clone(file);
+        let work = move |shared: &BookieState| {
+            buffer.resize(length);
+            let found = read_back(shared, number, &*source, position, &mut buffer);
+            Ok((buffer, records + found.ok_or_else(|| unread("a run"))?))
+        };
+        (buffer, records) = shared.run(&shared.maintenance_io, work).await?;
+        position += length as u64;
+        throttle.spend(length as u64).await;
+    }
+    if records != rows.len() {
+        return Err(unread("a run"));
+    }
+    shared.run(&shared.maintenance_io, |shared| shared.crash.pass(CrashPoint::RunSynced)).await?;
+    Ok(rows)
 }
 
-/// Counts the records in a run's groups, which have these lengths, on the device. None if a group is not sound. Blocking.
+/// Counts the records in one group of a run, which is as long as the buffer. None if the group is not sound. Blocking.
 fn read_back(
     shared: &BookieState,
     number: u64,
     file: &dyn DiskFile,
-    lengths: &[usize],
-    mut buffer: BlockBuffer,
+    position: u64,
+    buffer: &mut [u8],
 ) -> Option<usize> {
-    file.evict().ok()?;
-    let (mut position, mut records) = (0u64, 0usize);
-    for &length in lengths {
-        buffer.resize(length);
-        let mut read = || shared.scheduler.read(file, &mut buffer, position);
-        let filled = read().or_else(|_| read()).ok()?; // a read may fail transiently
-        let group = &buffer[..filled];
-        let header = format::peek(Kind::Run, group, &shared.identity.nonce, number)
-            .filter(|header| format::crc_fits(group, header))?;
-        records += format::records(group, &header).ok()??.len();
-        position += length as u64;
-    }
-    Some(records)
+    let mut read = || shared.scheduler.read(file, buffer, position);
+    let filled = read().or_else(|_| read()).ok()?; // a read may fail transiently
+    let group = &buffer[..filled];
+    let header = format::peek(Kind::Run, group, &shared.identity.nonce, number)
+        .filter(|header| format::crc_fits(group, header))?;
+    Some(format::records(group, &header).ok()??.len())
 }

@@ -89,6 +89,25 @@ async fn a_backlog_of_interleaved_ledgers_is_sorted_within_30_seconds_and_read_i
     }
 }
 
+/// A volume that allows bursts is fast until its allowance is used up, so the scheduler cannot see that limit coming.
+#[tokio::test(start_paused = true)]
+async fn sorting_keeps_to_its_rate_in_every_second() {
+    let (mut world, disk) = world(64 * MIB);
+    world.config.maintenance_bytes_per_second = MIB;
+    let bookie = world.started().await;
+    for id in 0..100 {
+        publish(&bookie, 1..101, id, 2_048).await;
+    }
+    let _published = disk.take_counts();
+    for _ in 0..120 {
+        sleep(Duration::from_secs(1)).await;
+        let counts = disk.take_counts();
+        // The arrivals raise the rate to about 6 MiB a second, and one read job takes 4 MiB.
+        assert!(counts.read_bytes + counts.written_bytes <= 11 * MIB, "{counts:?}");
+    }
+    assert!(world.metrics.moved_bytes.get() >= 100 * 100 * 2_048);
+}
+
 #[tokio::test(start_paused = true)]
 async fn large_batches_are_written_once_in_their_life() {
     let (world, disk) = world(4 * MIB);
