@@ -318,7 +318,8 @@ async fn store_all(
                 count_gone(shared, rest);
                 break;
             }
-            (Verdict::QueueFull, _) | (_, Reason::BacklogQuota) => rest.len(),
+            (Verdict::QueueFull, _) => forwarder.overflowing(&refusal, |one| one.payload.len()),
+            (_, Reason::BacklogQuota) => rest.len(),
             (Verdict::MessageRejected, _) => 1,
             (_, Reason::LayoutChanged) if to.layout_epoch != 0 => return rest.to_vec(),
             _ if keeps_trying(&refusal, rest[0].since.elapsed()) => {

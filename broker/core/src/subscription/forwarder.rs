@@ -140,6 +140,14 @@ impl<'a, M> Forwarder<'a, M> {
         }
         verdict
     }
+
+    /// The number of first messages that [`Verdict::QueueFull`] applies to. Under a limit of bytes, a smaller message may still fit.
+    pub fn overflowing(&self, refusal: &Refusal, bytes: fn(&M) -> usize) -> usize {
+        let has_space = refusal.fact("free_bytes").is_some_and(|free| free != "0")
+            && refusal.fact("free_messages") != Some("0");
+        let refused = self.remaining.first().filter(|_| has_space).map_or(0, bytes);
+        self.remaining.iter().take_while(|message| bytes(message) >= refused).count()
+    }
 }
 
 impl Forwarder<'_, RoutedLetter> {

@@ -136,7 +136,9 @@ async fn store(
             Verdict::Halved => continue,
             Verdict::SequenceChanged => return Err(Refusal::new(Reason::Busy, refusal.message)),
             Verdict::QueueMissing if !waits => break,
-            Verdict::QueueFull if !waits => forwarder.remaining().len(),
+            Verdict::QueueFull if !waits => {
+                forwarder.overflowing(&refusal, |copy| prost::Message::encoded_len(&copy.record))
+            }
             Verdict::MessageRejected if !waits => 1,
             _ => return Err(refusal),
         };

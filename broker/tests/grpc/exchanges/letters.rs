@@ -60,6 +60,29 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_beyond_a_limit_of_bytes_takes_no_smaller_one_with_it() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    let expiring =
+        [("x-message-ttl", Value::U8(0)), ("x-dead-letter-exchange", Value::text("amq.fanout"))];
+    let limit =
+        [("x-max-length-bytes", Value::I32(20_000)), ("x-overflow", Value::text("reject-publish"))];
+    for queue in [durable("source", &expiring), durable("dead", &limit), durable("direct", &limit)]
+    {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
+    for (to, from) in [("direct", "direct"), ("source", "dead")] {
+        let mut confirms = Vec::new();
+        for body in numbers(10).into_iter().flat_map(|small| [small, "x".repeat(30_000)]) {
+            confirms.push(host.publish(&message("", to, &body), true).await.expect("accepted"));
+        }
+        join_all(confirms).await;
+        assert_eq!(bodies(&receive(&host, from, 10).await), numbers(10), "{from}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_keeps_the_null_value_and_the_exact_time_of_another_protocol() {
     use geminga_proto::v1::{Message, SendRequest};
     let cluster = Cluster::start().await;
