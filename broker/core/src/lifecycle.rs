@@ -389,7 +389,7 @@ pub(crate) async fn remove(context: &SharedContext, topic: &Topic) -> Result<(),
 }
 
 /// Creates a subscription: its key as Creating, a cursor on every segment, then Ready (C6). Without settings, an existing
-/// subscription is accepted whatever its settings.
+/// subscription is accepted whatever its settings. With settings, a reserved one becomes an ordinary one.
 ///
 /// # Errors
 /// ALREADY_EXISTS, TOPIC_NOT_FOUND, TOO_MANY_SUBSCRIPTIONS, TENANT_LIMIT; an error from loading a segment.
@@ -402,11 +402,16 @@ pub(crate) async fn create_subscription(
     letters_by: &[String],
 ) -> Result<Subscription, Refusal> {
     let beginning: Beginning = start.into();
+    let ends_reservation =
+        settings.is_some() && !beginning.attributes.starts_with(Subscription::RESERVED_MARK);
     for _ in 0..TRIES_MAX {
         let subscription =
             begin_subscription(context, topic, name, beginning.clone(), settings, letters_by)
                 .await?;
         if subscription.state == State::Ready {
+            if ends_reservation && subscription.is_reserved() {
+                return end_reservation(context, topic, name).await;
+            }
             return Ok(subscription);
         }
         finish_subscription(context, topic, &subscription).await?;
@@ -416,6 +421,21 @@ pub(crate) async fn create_subscription(
         Reason::MetadataUnavailable,
         "too many concurrent changes to the subscription; try again",
     ))
+}
+
+#[boxed]
+async fn end_reservation(
+    context: &SharedContext,
+    topic: &Topic,
+    name: &SubscriptionName,
+) -> Result<Subscription, Refusal> {
+    let edit = |found: &mut Subscription| {
+        if found.is_reserved() {
+            found.attributes.clear();
+        }
+        Ok(())
+    };
+    update_subscription(context, topic, name, edit).await
 }
 
 /// The first step of [`create_subscription`]: returns the subscription as Creating, or an existing one.

@@ -7,7 +7,11 @@ use geminga_kafka_protocol::{
         ListGroupsRequest, OffsetFetchGroup, OffsetFetchRequest, Protocol, TopicIndexes,
     },
 };
-use geminga_proto::names::SubscriptionName;
+use geminga_proto::{
+    admin::v1::CreateSubscriptionRequest,
+    names::SubscriptionName,
+    v1::{SubscriptionSettings, SubscriptionStart, SubscriptionType},
+};
 
 use super::{
     Regions, TOPIC, force,
@@ -147,6 +151,28 @@ async fn a_reserved_subscription_is_listed_as_a_group_from_its_first_commit() {
     assert_eq!(wire.commit("g", "t", 0, 0).await, Code::NONE);
     let is_listed = async || listed(&mut Wire::to(cluster.broker()).await).await == ["g"];
     eventually("it is listed", is_listed).await;
+}
+
+#[tokio::test]
+async fn creating_a_reserved_subscription_makes_it_an_ordinary_one() {
+    let cluster = Cluster::start_with(listens).await;
+    let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
+    eventually("it has a standby", async || has_peer(&side)).await;
+    assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
+    let (id, name) =
+        (cluster.topic_id(types::TOPIC).await, SubscriptionName::parse("g").expect("a name"));
+    let is_reserved = || side.access.cached_subscription(id, &name).map(|it| it.is_reserved());
+    eventually("it is reserved", async || is_reserved() == Some(true)).await;
+    let r#type = SubscriptionType::Failover.into();
+    let request = CreateSubscriptionRequest {
+        topic: types::TOPIC.into(),
+        name: "g".into(),
+        start: SubscriptionStart::Earliest.into(),
+        settings: Some(SubscriptionSettings { r#type, ..Default::default() }),
+        queue: None,
+    };
+    cluster.client().await.admin().create_subscription(request).await.expect("created");
+    eventually("it is an ordinary one", async || is_reserved() == Some(false)).await;
 }
 
 #[tokio::test]

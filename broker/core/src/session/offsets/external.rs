@@ -118,19 +118,15 @@ impl Session {
         let create = async {
             shared.require(Feature::Kafka).await?;
             let GroupStart::TimeMs(ms) = start else {
-                let made =
-                    lifecycle::create_subscription(shared, topic, name, beginning, settings, &[])
-                        .await?;
-                if reserves || !made.is_reserved() {
-                    return Ok(made);
-                }
-                let claim = |found: &mut Subscription| {
-                    if found.is_reserved() {
-                        found.attributes.clear();
-                    }
-                    Ok(())
-                };
-                return Box::pin(lifecycle::update_subscription(shared, topic, name, claim)).await;
+                return lifecycle::create_subscription(
+                    shared,
+                    topic,
+                    name,
+                    beginning,
+                    settings,
+                    &[],
+                )
+                .await;
             };
             // No member fetches before it is Ready, and a failure leaves it Creating: so the next call seeks again.
             let begun =
