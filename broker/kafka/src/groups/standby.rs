@@ -13,6 +13,8 @@ use geminga_proto::{
 use super::{Coordinated, offsets::settings};
 use crate::{client::Client, failure::Failure, in_turns};
 
+/// The pause between two checks of a group's topics, so that their cost does not grow with the number of members.
+const CHECK_EVERY_MS: u64 = 1_000;
 /// The pause between the attempts that a group's heartbeats make.
 const AGAIN_AFTER_MS: u64 = 10_000;
 
@@ -34,21 +36,22 @@ impl Coordinated<'_> {
     /// Members may have asked for their offsets before there was a standby. Their heartbeat does not wait for this.
     pub(super) fn reserve_for_members(&self) {
         let (core, groups) = (&self.client.kafka.core, &self.client.kafka.groups);
-        let topics = unsubscribed(self.client, &self.subscription, groups.topics(&self.key).iter());
-        if topics.is_empty() {
-            return;
-        }
         let now_ms = groups.now_ms();
         let is_due = groups.look(&self.key, |entry| {
             let is_due = entry.reserve_at_ms <= now_ms;
             if is_due {
-                entry.reserve_at_ms = now_ms + AGAIN_AFTER_MS;
+                entry.reserve_at_ms = now_ms + CHECK_EVERY_MS;
             }
             is_due
         });
         if is_due != Some(true) {
             return;
         }
+        let topics = unsubscribed(self.client, &self.subscription, groups.topics(&self.key).iter());
+        if topics.is_empty() {
+            return;
+        }
+        groups.look(&self.key, |entry| entry.reserve_at_ms = now_ms + AGAIN_AFTER_MS);
         let (client, name) = (self.client.clone(), self.subscription.clone());
         core.spawn_stream("kafka reservation", async move {
             if let Err(failure) = Box::pin(reserve(&client, &name, &topics)).await {
