@@ -118,6 +118,7 @@ pub(crate) async fn enqueue(
     let (answer, confirm) = oneshot::channel();
     let pending = Arc::new(Pending {
         payload,
+        body_bytes: message.body.len(),
         delayed,
         key,
         segments: Arc::clone(segments),
@@ -318,7 +319,7 @@ async fn store_all(
                 count_gone(shared, rest);
                 break;
             }
-            (Verdict::QueueFull, _) => forwarder.overflowing(&refusal, |one| one.payload.len()),
+            (Verdict::QueueFull, _) => forwarder.overflowing(&refusal, |one| one.body_bytes),
             (_, Reason::BacklogQuota) => rest.len(),
             (Verdict::MessageRejected, _) => 1,
             (_, Reason::LayoutChanged) if to.layout_epoch != 0 => return rest.to_vec(),

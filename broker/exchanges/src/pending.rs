@@ -89,6 +89,7 @@ pub(crate) struct DelayedCopy {
 pub(crate) struct Pending {
     /// A payload of this one record.
     pub payload: Bytes,
+    pub body_bytes: usize,
     pub delayed: Option<Box<DelayedCopy>>,
     pub key: Option<Bytes>,
     /// Of its connection.

@@ -136,9 +136,8 @@ async fn store(
             Verdict::Halved => continue,
             Verdict::SequenceChanged => return Err(Refusal::new(Reason::Busy, refusal.message)),
             Verdict::QueueMissing if !waits => break,
-            Verdict::QueueFull if !waits => {
-                forwarder.overflowing(&refusal, |copy| prost::Message::encoded_len(&copy.record))
-            }
+            Verdict::QueueFull if !waits => forwarder
+                .overflowing(&refusal, |copy| copy.record.value.as_deref().map_or(0, <[u8]>::len)),
             Verdict::MessageRejected if !waits => 1,
             _ => return Err(refusal),
         };
