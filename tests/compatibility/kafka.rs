@@ -8,13 +8,14 @@ use std::{
 
 use crate::{
     harness::{TIMEOUT, eventually_ok},
-    samples::{ACLS, APPLICATIONS, COVERAGE, KAFKA, KEYS, TRANSACTIONS},
+    samples::{ACLS, APPLICATIONS, COVERAGE, KAFKA, KEYS, RESERVED, TRANSACTIONS},
     servers::Server,
 };
 
 const LIST_OFFSETS: i16 = 2;
 const OFFSET_FETCH: i16 = 9;
 const DESCRIBE_GROUPS: i16 = 15;
+const LIST_GROUPS: i16 = 16;
 const INIT_PRODUCER_ID: i16 = 22;
 const NO_ERROR: [u8; 2] = [0; 2];
 
@@ -124,4 +125,14 @@ async fn a_stored_acl_still_reserves_its_transactional_id() {
         let request = [&text(id)[..], &60_000_u32.to_be_bytes()].concat();
         assert_eq!(call(address, INIT_PRODUCER_ID, &request)[4..6], code, "{id}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_reserved_subscription_is_not_listed_as_a_group() {
+    let directory = RESERVED.unpacked();
+    let server = Server::standalone(directory.path()).await.expect("it opens");
+    crate::compare(&RESERVED, &server);
+    let (no_throttle, one) = (0i32.to_be_bytes(), 1i32.to_be_bytes());
+    let listed = [&no_throttle[..], &NO_ERROR, &one, &text("committed"), &text("consumer")];
+    answers(&server, LIST_GROUPS, &[], &listed).await;
 }

@@ -106,6 +106,8 @@ pub(crate) const SCHEDULED: Sample = sample!("c84616d", "scheduled");
 pub(crate) const MIRROR: Sample = sample!("c84616d", "mirror");
 /// A standby cluster after a fail-back: its pairing, roles, a cut, copied cursors and a saved tail.
 pub(crate) const STANDBY: Sample = sample!("cf933ae", "standby");
+/// The source of a standby cluster, with a Kafka group that has committed and one whose subscription is only reserved.
+pub(crate) const RESERVED: Sample = sample!("dd3cdf6", "reserved");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
