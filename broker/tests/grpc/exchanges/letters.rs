@@ -26,6 +26,14 @@ fn header(received: &Received, name: &str) -> Option<Value> {
     Properties::decode(Delivered::of(record, "").properties).ok()?.headers?.remove(name)
 }
 
+/// The queues store their copies concurrently, and `source` settles a message after all of them.
+async fn until_routed(cluster: &Cluster) {
+    eventually("every dead letter is routed", async || {
+        cluster.subscription("public/default/source", "amqp").await.cursors[0].backlog_messages == 0
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_queue_nor_a_cycle_holds_the_others_up()
  {
@@ -50,11 +58,7 @@ async fn each_queue_gets_a_dead_letter_once_through_a_crash_and_neither_a_full_q
     assert_eq!(bodies(&letters), [numbers(COUNT), vec!["body".to_owned()]].concat());
     assert_eq!(header(&letters[0], "x-first-death-queue"), Some(Value::text("source")));
     assert_eq!(header(&letters[0], "x-last-death-reason"), Some(Value::text("expired")));
-    // The queues store their copies concurrently, and the source settles a message after all of them.
-    eventually("every dead letter is routed", async || {
-        cluster.subscription("public/default/source", "amqp").await.cursors[0].backlog_messages == 0
-    })
-    .await;
+    until_routed(&cluster).await;
     assert_eq!(host.find_queue("full").await.expect("found").messages, 2);
     assert_eq!(bodies(&receive(&host, "full", 2).await), numbers(2));
 }
@@ -72,12 +76,15 @@ async fn a_message_beyond_a_limit_of_bytes_takes_no_smaller_one_with_it() {
         host.declare_queue(queue).await.expect("declared");
     }
     host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
-    for (to, from) in [("direct", "direct"), ("source", "dead")] {
+    for to in ["direct", "source"] {
         let mut confirms = Vec::new();
         for body in numbers(10).into_iter().flat_map(|small| [small, "x".repeat(30_000)]) {
             confirms.push(host.publish(&message("", to, &body), true).await.expect("accepted"));
         }
         join_all(confirms).await;
+    }
+    until_routed(&cluster).await; // no limit applies to a message that a consumer waits for
+    for from in ["direct", "dead"] {
         assert_eq!(bodies(&receive(&host, from, 10).await), numbers(10), "{from}");
     }
 }
