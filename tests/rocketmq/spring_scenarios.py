@@ -269,6 +269,7 @@ def the_example_of_the_manual_runs(test: SpringTest) -> None:
     assert code.count('"localhost:9876"') == 1
     address, program = test.server.name_server, test.application.directory / f"{test.name}.java"
     code = code.replace("localhost:9876", address).replace("public class", "class")
+    code = code.replace("producer.start();", f"producer.setSendMsgTimeout({SOON * 1000}); producer.start();")  # its JVM is cold
     program.write_text(re.sub('"orders"|"billing"', f'"{test.name}"', code))
     test.application.given.update({address, test.server.broker or address})
     with test.application.start(program) as process:
