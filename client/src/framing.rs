@@ -14,7 +14,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use geminga_proto::{
-    CLUSTER_HEADER,
+    CLUSTER_HEADER, TERM_HEADER,
     v1::{ConsumeFrame, PublishFrame, WorkFrame, publish_frame},
 };
 use http_body::{Body as _, Frame};
@@ -30,9 +30,6 @@ use tonic::{
 use tower::ServiceExt;
 
 use crate::connection::{Channel, FRAME_BYTES_MAX};
-
-/// From a paired cluster: a number that differs between clusters, and changes with each forced promotion.
-pub(crate) const TERM_HEADER: &str = "geminga-term";
 
 /// The compression flag and the length that precede each message.
 const PREFIX_BYTES: usize = 5;

@@ -59,6 +59,14 @@ pub mod storage {
     }
 }
 
+impl storage::v1::Pairing {
+    /// Whether the namespace is still paired with another cluster.
+    #[must_use]
+    pub fn has_peer(&self) -> bool {
+        !self.peer_cluster_id.is_empty()
+    }
+}
+
 /// The newest frames, fields and stored values that this version supports (U2, docs/reference/compatibility.md). Both ends of a
 /// stream announce their level when it opens, and nodes when they register. Nothing is sent or stored that the other side does not
 /// support.
@@ -158,6 +166,10 @@ pub const CLUSTER_HEADER_SINCE: u32 = 17;
 
 /// The gRPC header that identifies a cluster: in responses, and in requests between brokers.
 pub const CLUSTER_HEADER: &str = "geminga-cluster";
+
+/// From a paired cluster: a number that differs between clusters, and changes with each forced promotion. An SDK that sees another
+/// value registers its schemas again (SB8).
+pub const TERM_HEADER: &str = "geminga-term";
 
 /// The feature level from which a Pulsar batch stores how other readers get its schema id, and a subject stores its defaults.
 pub const SCHEMA_FRAMING_SINCE: u32 = 17;

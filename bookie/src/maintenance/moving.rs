@@ -503,6 +503,22 @@ async fn fill(
         Ok(rows)
     };
     let rows = shared.run(&shared.maintenance_io, finish).await?;
+    if verify_run(shared, number, file, lengths, buffer, throttle).await? != rows.len() {
+        return Err(unread("a run"));
+    }
+    shared.run(&shared.maintenance_io, |shared| shared.crash.pass(CrashPoint::RunSynced)).await?;
+    Ok(rows)
+}
+
+/// Reads a run's groups back, and returns the number of their records.
+async fn verify_run(
+    shared: &Arc<BookieState>,
+    number: u64,
+    file: &Arc<dyn DiskFile>,
+    lengths: Vec<usize>,
+    mut buffer: BlockBuffer,
+    throttle: &mut Throttle,
+) -> io::Result<usize> {
     let (mut position, mut records) = (0u64, 0usize);
     for length in lengths {
         let source = Arc::clone(file);
@@ -515,11 +531,7 @@ async fn fill(
         position += length as u64;
         throttle.spend(length as u64).await;
     }
-    if records != rows.len() {
-        return Err(unread("a run"));
-    }
-    shared.run(&shared.maintenance_io, |shared| shared.crash.pass(CrashPoint::RunSynced)).await?;
-    Ok(rows)
+    Ok(records)
 }
 
 /// Counts the records in one group of a run, which is as long as the buffer. None if the group is not sound. Blocking.

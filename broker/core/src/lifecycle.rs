@@ -182,11 +182,7 @@ pub(crate) async fn create_topic_unlimited(
     }
     check_segments(context, new.segments)?;
     if new.standby.is_some()
-        && context
-            .catalog
-            .pairing(name.namespace())
-            .await?
-            .is_some_and(|it| !it.peer_cluster_id.is_empty())
+        && context.catalog.pairing(name.namespace()).await?.is_some_and(|it| it.has_peer())
     {
         return Err(Refusal::request(format!(
             "namespace {} is mirrored with another cluster, so it takes no copies from Kafka: use another namespace",

@@ -16,7 +16,7 @@ use geminga_core::{
     config::{Limits, WORK_FRAME_BYTES_MAX},
     unreadable,
 };
-use geminga_proto::CLUSTER_HEADER;
+use geminga_proto::{CLUSTER_HEADER, TERM_HEADER};
 use geminga_runtime::pieces::Pieces;
 use hyper::{
     HeaderMap, Request, Response, Version,
@@ -35,8 +35,6 @@ use crate::{
 /// Probes and balancers have no credentials.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 const SCHEMAS: &str = "/geminga.v1.Schemas/";
-/// An SDK that sees another value registers its schemas again (SB8).
-const TERM_HEADER: &str = "geminga-term";
 const GRPC: &str = "application/grpc";
 
 /// The rules for requests on the same port that are not gRPC.

@@ -75,18 +75,9 @@ impl Login {
         let namespace = namespace.unwrap_or_else(|| self.kafka.config().namespace.clone());
         let session = self.accepted.log_in(Credentials::Of(&known), &namespace).await?;
         self.revoked = session.revoked();
-        let (share, fetches, lists_groups) = self
-            .client
-            .as_ref()
-            .map(|before| {
-                (before.share.clone(), before.fetches.clone(), Arc::clone(&before.lists_groups))
-            })
-            .unwrap_or_default();
-        Ok(Client {
-            share,
-            fetches,
-            lists_groups,
-            ..Client::new(Arc::clone(&self.kafka), session, namespace)
+        Ok(match self.client.as_ref() {
+            Some(before) => Client { session, namespace, ..Client::clone(before) },
+            None => Client::new(Arc::clone(&self.kafka), session, namespace),
         })
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use geminga_proto::{
+    TERM_HEADER,
     reason::{DOMAIN, Reason, Retry},
     v1::{Message, RegisterSchemaRequest, SchemaVersion},
 };
@@ -18,9 +19,7 @@ use super::{
     framing::{Name, take_name},
     get_request, last_header,
 };
-use crate::{
-    connection::Connections, error::Error, framing::TERM_HEADER, record::Record, request::received,
-};
+use crate::{connection::Connections, error::Error, record::Record, request::received};
 
 /// The namespace, the id and the subject. In this order a schema follows those that it refers to.
 type Key = (String, u32, String);

@@ -23,7 +23,7 @@ pub(super) async fn stand_by(
     for item in read_all(store, &keys::namespaces()).await?.1 {
         if let Some(ParsedKey::Namespace(name)) = keys::parse(&item.key)
             && let Ok(value) = NamespaceValue::decode(item.value)
-            && value.pairing.as_ref().is_some_and(|it| !it.peer_cluster_id.is_empty())
+            && value.pairing.as_ref().is_some_and(|it| it.has_peer())
         {
             paired.insert(name.to_string(), (item.key, value));
         }

@@ -122,9 +122,7 @@ async fn trim_and_copy(
     if is_writable && replay.snapshot_at > 0 {
         let pairing = context.catalog.pairings().get(namespace);
         segment.ledger().set_policy(TierPolicy {
-            mirror_hold_ms: pairing
-                .filter(|it| !it.peer_cluster_id.is_empty())
-                .map(|it| it.hold_ms),
+            mirror_hold_ms: pairing.filter(|it| it.has_peer()).map(|it| it.hold_ms),
             deleted_below: Offset(replay.snapshot_at),
             retention_bytes: Some(u64::MAX),
             ..TierPolicy::default()

@@ -198,7 +198,7 @@ pub(crate) fn tell(
 
 /// The age up to which a segment keeps what its standby has not copied (SB3). A fail-back needs all of that (SB9).
 fn hold_ms(set: &ConfiguredPolicies) -> Option<u64> {
-    let pairing = set.pairing.as_ref().filter(|pairing| !pairing.peer_cluster_id.is_empty())?;
+    let pairing = set.pairing.as_ref().filter(|pairing| pairing.has_peer())?;
     match pairing.needs_fail_back {
         true => Some(u64::MAX),
         false => (!pairing.is_standby).then_some(pairing.hold_ms),

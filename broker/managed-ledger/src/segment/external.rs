@@ -6,7 +6,11 @@
 //! settles them anew. Otherwise it reads only the start of a lag, where such messages would stay for ever: no client commits past them.
 //! Aborted batches are addressed to nobody, and are left out of a lag in the same way.
 
-use std::{collections::BTreeMap, iter::once, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::once,
+    time::Duration,
+};
 
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
@@ -176,6 +180,13 @@ fn first_and_count(runs: impl Iterator<Item = (u64, u64)>, end: Offset) -> (Offs
     runs.fold((end, 0), |(first, count), run| (first.min(Offset(run.0)), count + run.1 - run.0))
 }
 
+fn set_member(set: &mut BTreeSet<SubscriptionId>, id: SubscriptionId, is_member: bool) {
+    match is_member {
+        true => set.insert(id),
+        false => set.remove(&id),
+    };
+}
+
 impl ManagedLedger {
     /// The first offset and the size of a subscription's backlog. An external consumer never gets the messages that are addressed to
     /// another subscription, so they are no part of its lag. Gaps are no part of any backlog.
@@ -233,21 +244,13 @@ impl ManagedLedger {
 
     /// Marks a subscription that only a share group has used, for [`crate::TierPolicy::expires_groups`]. The mark is not stored.
     pub fn set_share_group(&self, subscription: SubscriptionId, is_share_group: bool) {
-        let mut groups = self.shared.share_groups.lock();
-        match is_share_group {
-            true => groups.insert(subscription),
-            false => groups.remove(&subscription),
-        };
+        set_member(&mut self.shared.share_groups.lock(), subscription, is_share_group);
     }
 
     /// Marks the subscription of an external consumer that has never committed on any segment. While it has no offset, it keeps no
     /// messages. The mark is not stored.
     pub fn set_reserved(&self, subscription: SubscriptionId, is_reserved: bool) {
-        let mut reserved = self.shared.reserved.lock();
-        match is_reserved {
-            true => reserved.insert(subscription),
-            false => reserved.remove(&subscription),
-        };
+        set_member(&mut self.shared.reserved.lock(), subscription, is_reserved);
     }
 
     /// Treats an external consumer of the subscription as connected for this long from now.

@@ -42,7 +42,7 @@ impl Shared {
         self.ended_streams.lock().len().hash(&mut digest);
         self.external.lock().keys().for_each(|id| (true, id.0).hash(&mut digest));
         self.share_groups.lock().iter().for_each(|id| (false, id.0).hash(&mut digest));
-        self.reserved.lock().len().hash(&mut digest);
+        self.reserved.lock().hash(&mut digest);
         digest.finish()
     }
 }

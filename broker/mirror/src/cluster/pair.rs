@@ -36,7 +36,7 @@ const LEAVE_TIME: Duration = Duration::from_secs(6);
 #[boxed]
 async fn paired(mirror: &Mirror) -> Result<Option<Pairing>, Refusal> {
     let all = mirror.access.pairings(&mirror.namespaces).await?;
-    Ok(all.into_iter().flatten().find(|one| !one.peer_cluster_id.is_empty()))
+    Ok(all.into_iter().flatten().find(Pairing::has_peer))
 }
 
 fn check_peer(own: &Pairing, cluster_id: &str) -> Result<(), Refusal> {
@@ -135,7 +135,7 @@ pub(crate) async fn begin(mirror: &Mirror) -> Result<String, Refusal> {
     }
     let theirs = mirror.tell(Verb::Pair(Pair { hold_ms, ends: false })).await?;
     let edit = |pairing: &mut Pairing| {
-        if pairing.peer_cluster_id.is_empty() {
+        if !pairing.has_peer() {
             pairing.peer_cluster_id.clone_from(&theirs.cluster_id);
             pairing.terms.clone_from(&theirs.pairing.terms);
             pairing.namespaces.clone_from(&names);

@@ -11,8 +11,8 @@ use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::v1::{Received, Record};
 
 use super::{
-    binding, bodies, connect, durable, exclusive, message, numbers, publish, publish_numbers,
-    receive,
+    binding, bodies, connect, durable, exclusive, message, numbers, publish, publish_all,
+    publish_numbers, receive,
 };
 use crate::harness::{Cluster, eventually};
 
@@ -77,11 +77,8 @@ async fn a_message_beyond_a_limit_of_bytes_takes_no_smaller_one_with_it() {
     }
     host.bind(binding("amq.fanout", "dead", "")).await.expect("bound");
     for to in ["direct", "source"] {
-        let mut confirms = Vec::new();
-        for body in numbers(10).into_iter().flat_map(|small| [small, "x".repeat(30_000)]) {
-            confirms.push(host.publish(&message("", to, &body), true).await.expect("accepted"));
-        }
-        join_all(confirms).await;
+        let mixed = numbers(10).into_iter().flat_map(|small| [small, "x".repeat(30_000)]);
+        publish_all(&host, to, mixed.collect()).await;
     }
     until_routed(&cluster).await; // no limit applies to a message that a consumer waits for
     for from in ["direct", "dead"] {

@@ -85,11 +85,13 @@ pub(crate) async fn publish(host: &VirtualHost, exchange: &str, routing_key: &st
 
 /// Publishes the numbers below `count` without waiting for one before the next.
 async fn publish_numbers(host: &VirtualHost, queue: &str, count: usize) -> Vec<Outcome> {
+    publish_all(host, queue, numbers(count)).await
+}
+
+async fn publish_all(host: &VirtualHost, queue: &str, bodies: Vec<String>) -> Vec<Outcome> {
     let mut confirms = Vec::new();
-    for number in 0..count {
-        confirms.push(
-            host.publish(&message("", queue, &number.to_string()), true).await.expect("accepted"),
-        );
+    for body in bodies {
+        confirms.push(host.publish(&message("", queue, &body), true).await.expect("accepted"));
     }
     futures::future::join_all(confirms).await
 }

@@ -42,7 +42,7 @@ async fn is_subscribed(cluster: &Cluster, group: &str, topic: &str) -> bool {
 
 fn has_peer(side: &Side) -> bool {
     let pairing = side.access.cached_pairings().get(&side.names[0]);
-    pairing.is_some_and(|it| !it.peer_cluster_id.is_empty())
+    pairing.is_some_and(|it| it.has_peer())
 }
 
 /// Gives the groups `classic` and `consumer` a member of that protocol, which reads [`TOPIC`]. Returns their next heartbeats.

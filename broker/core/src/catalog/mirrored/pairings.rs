@@ -251,7 +251,7 @@ impl Catalog {
         before: &Pairing,
         peer: &str,
     ) -> Result<(), Refusal> {
-        if !before.peer_cluster_id.is_empty() {
+        if before.has_peer() {
             let message = format!(
                 "namespace {name} is mirrored with cluster {} already: delete that mirror first",
                 before.peer_cluster_id

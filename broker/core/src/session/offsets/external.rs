@@ -223,7 +223,7 @@ impl CoreHandle {
     #[must_use]
     pub fn has_standby(&self, namespace: &NamespaceName) -> bool {
         let pairing = self.shared.catalog.pairings().get(namespace);
-        pairing.is_some_and(|it| !it.is_standby && !it.peer_cluster_id.is_empty())
+        pairing.is_some_and(|it| !it.is_standby && it.has_peer())
     }
 
     /// A topic and its ready subscription from the metadata cache, for a group's coordinator.
