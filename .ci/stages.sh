@@ -44,7 +44,7 @@ order_stages() {
 
 # select_stages [all | required | STAGE...]
 select_stages() {
-    local name reason
+    local name reason first_optional=
     for name; do
         [[ $* = all || $* = required || -n ${queue_of[$name]:-} ]] || {
             echo "there is no stage '$name'; use 'all' or 'required' alone, or any of: ${stages[*]}" >&2
@@ -54,7 +54,12 @@ select_stages() {
     [ $# -gt 0 ] || order_stages
     for name in "${stages[@]}"; do
         case "$*:${when_of[$name]}" in
-            :required | required:required | :optional) reason=${when_of[$name]} ;;
+            :required | required:required) reason=required ;;
+            :optional)
+                reason=optional first_optional=${first_optional:-$name}
+                # The queue `alone` runs before the other tests, and would use their budget in every run.
+                [[ ${queue_of[$name]} != alone || $name = "$first_optional" ]] || continue
+                ;;
             all:*) reason=requested ;;
             *) [[ " $* " = *" $name "* ]] && reason=requested || continue ;;
         esac

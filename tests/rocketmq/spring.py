@@ -99,8 +99,7 @@ class SpringTest(Test):
     started: set[tuple[str, str]] = field(default_factory=set)
 
     def sender(self, **settings: Any) -> Sender:
-        """For sends that must succeed. On a busy machine they can take longer than the default timeout of 3 s."""
-        return self.instance(Sender, "Sending", timeout=SOON * 1000, **settings)
+        return self.instance(Sender, "Sending", **settings)
 
     def consumer(self, bean: str = "Concurrent", **settings: Any) -> Instance:
         return self.instance(Instance, bean, **settings)
@@ -111,7 +110,6 @@ class SpringTest(Test):
         self.application.given.update({self.server.name_server, self.server.broker or self.server.name_server})
         app: Json = {"topic": self.name, "group": self.name, "filter": "*", "tls": False} | self.server.settings | changed
         starter: Json = {"access-key": key, "secret-key": secret, "namespace": namespace, "tls-enable": app["tls"]}
-        starter["send-message-timeout"] = app.pop("timeout", None)
         listens = bean not in ("Sending", "Pulling")
         if not listens:
             starter |= {"group": app["group"], "topic": app["topic"], "selector-expression": app["filter"]}

@@ -11,7 +11,7 @@ from functools import partial
 
 from clients import ClientError, Driver, Json, Message
 from scenario import eventually, retried
-from spring import LATER, QUEUES, Instance, Sender, Sent, SpringTest
+from spring import LATER, QUEUES, Instance, Sent, SpringTest
 
 # Seconds. A client trusts a lock for 30.
 HOLD = 20
@@ -73,7 +73,7 @@ class Flow:
     """One sender that never pauses, and four groups. Each attempt to send has a body of its own, which begins with its tag."""
 
     def __init__(self, test: SpringTest) -> None:
-        self.test, self.sender = test, test.instance(Sender, "Sending")
+        self.test, self.sender = test, test.sender()
         self.attempts: dict[str, float] = {}
         self.receipts: dict[str, Sent] = {}
         self.ended = threading.Event()

@@ -110,7 +110,8 @@ def an_orderly_listener_repeats_a_failed_message_in_place_and_then_gives_it_up(t
     assert [(one.queue, one.offset) for one in sent] == [(sent[0].queue, offset) for offset in range(41)], sent
     consumer = test.consumer("OrderlyOneRetry")
     _fails_twice(consumer, "poison")
-    assert [message.body for message in consumer.take(40)] == numbers(40)
+    bodies = [message.body for message in consumer.take(40)]
+    assert bodies == numbers(40), bodies
     sender.finds(f"%DLQ%{test.name}")
     test.consumer(topic=f"%DLQ%{test.name}", group=f"{test.name}-inspect").expect("poison")
     test.is_done(sender, consumer)
@@ -269,7 +270,6 @@ def the_example_of_the_manual_runs(test: SpringTest) -> None:
     assert code.count('"localhost:9876"') == 1
     address, program = test.server.name_server, test.application.directory / f"{test.name}.java"
     code = code.replace("localhost:9876", address).replace("public class", "class")
-    code = code.replace("producer.start();", f"producer.setSendMsgTimeout({SOON * 1000}); producer.start();")  # its JVM is cold
     program.write_text(re.sub('"orders"|"billing"', f'"{test.name}"', code))
     test.application.given.update({address, test.server.broker or address})
     with test.application.start(program) as process:
