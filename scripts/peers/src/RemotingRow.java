@@ -8,6 +8,7 @@ import java.util.concurrent.atomic.LongAdder;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -41,7 +42,23 @@ record RemotingRow(Options options, Geminga geminga, Rounds rounds) {
         int port = Machine.freePort();
         Path script = Path.of(System.getProperty("peers.install")).resolveSibling("rocketmq");
         server.start(Machine.command(script, server.directory, "off", port, Machine.freePort(), Machine.freePort(), 0), () -> server.wrote("boot success"));
-        return "127.0.0.1:" + port;
+        String nameServer = "127.0.0.1:" + port;
+        server.await(() -> hasBroker(nameServer));
+        return nameServer;
+    }
+
+    /** RocketMQ's broker can report its start before the name server has a route to it. */
+    private static boolean hasBroker(String nameServer) throws MQClientException {
+        DefaultMQProducer probe = new DefaultMQProducer(NAME);
+        probe.setNamesrvAddr(nameServer);
+        probe.start();
+        try {
+            return !probe.fetchPublishMessageQueues(probe.getCreateTopicKey()).isEmpty();
+        } catch (MQClientException notYet) {
+            return false;
+        } finally {
+            probe.shutdown();
+        }
     }
 
     private static final class Receipt extends CompletableFuture<Void> implements SendCallback {
