@@ -1,6 +1,6 @@
 //! `geminga cluster check`: it passes on a cluster that works, and says which step failed on one that does not.
 
-use std::{net::TcpListener, process::Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 
@@ -77,9 +77,7 @@ fn a_server_that_is_away_is_asked_until_the_timeout_and_one_that_starts_is_waite
     assert_eq!((&said["healthy"], &said["steps"][0]["step"]), (&false.into(), &"connect".into()));
 
     let data = tempfile::tempdir().expect("a temporary directory");
-    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = socket.local_addr().expect("bound").to_string();
-    drop(socket);
+    let address = format!("127.0.0.1:{}", geminga_harness::free_port());
     let server = format!("http://{address}");
     let mut check = geminga()
         .args(["--server", &server, "cluster", "check"])
