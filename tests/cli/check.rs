@@ -77,7 +77,7 @@ fn a_server_that_is_away_is_asked_until_the_timeout_and_one_that_starts_is_waite
     assert_eq!((&said["healthy"], &said["steps"][0]["step"]), (&false.into(), &"connect".into()));
 
     let data = tempfile::tempdir().expect("a temporary directory");
-    let address = format!("127.0.0.1:{}", geminga_harness::free_port());
+    let address = geminga_harness::free_address();
     let server = format!("http://{address}");
     let mut check = geminga()
         .args(["--server", &server, "cluster", "check"])

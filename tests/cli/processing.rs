@@ -35,7 +35,7 @@ async fn live(client: &Client, random: &Random) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_is_killed_again_and_again_leaves_one_output_per_input() {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let listen = format!("127.0.0.1:{}", geminga_harness::free_port());
+    let listen = geminga_harness::free_address();
     let mut server = Standalone::start_at(data.path(), 1, &listen);
     server.ok(&["topic", "create", "in", "--segments", "2"]);
     server.ok(&["topic", "create", "out", "--segments", "3"]);

@@ -19,7 +19,7 @@ fn the_tour_runs_as_printed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_geminga"));
     // The tour's ports are replaced, so that it can run beside a server; all else is as printed.
-    let [listen, health] = [(); 2].map(|()| format!("127.0.0.1:{}", geminga_harness::free_port()));
+    let [listen, health] = [(); 2].map(|()| geminga_harness::free_address());
     let script = format!(
         "set -euo pipefail -m\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{}",
         tour()

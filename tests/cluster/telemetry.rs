@@ -24,7 +24,9 @@ use tonic::{
     transport::{Identity, ServerTlsConfig},
 };
 
-use crate::harness::{Cluster, ClusterSpec, Load, Process, client, eventually, free_port, geminga};
+use crate::harness::{
+    Cluster, ClusterSpec, Load, Process, client, eventually, free_address, geminga,
+};
 
 /// The type and help text of each metric, by name.
 type Families = BTreeMap<String, (String, String)>;
@@ -257,7 +259,7 @@ async fn a_standalone_and_a_client_export_spans_over_https_and_trust_the_system_
         .add_service(TraceServiceServer::new(collector.clone()));
     let serving = tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 
-    let address = format!("127.0.0.1:{}", free_port());
+    let address = free_address();
     let mut command = geminga();
     command.args(["standalone", "--listen", &address, "--health-listen", "127.0.0.1:0"]);
     command

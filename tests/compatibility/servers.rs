@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, Process, eventually, free_port, geminga, http_get},
+    harness::{Etcd, Process, eventually, free_address, free_port, geminga, http_get},
     http,
 };
 
@@ -42,7 +42,7 @@ impl Server {
         directory: &Path,
         more: &[(&str, String)],
     ) -> Result<Self, String> {
-        let [address, kafka] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let [address, kafka] = [(); 2].map(|()| free_address());
         let data = directory.join("data");
         let flags = [
             ("data-dir", data.to_string_lossy().into_owned()),
@@ -78,7 +78,7 @@ impl Server {
                 ("metadata-endpoints", etcd.endpoints()),
                 ("bookie-id", format!("bookie-{number}")),
                 ("bookie-data-dir", data.to_string_lossy().into_owned()),
-                ("bookie-listen", format!("127.0.0.1:{}", free_port())),
+                ("bookie-listen", free_address()),
             ];
             let second = directory.join("second-disks").join(number.to_string());
             if second.exists() {
@@ -86,7 +86,7 @@ impl Server {
             }
             processes.push(start("bookie", directory, "bookie-health-listen", &flags));
         }
-        let address = format!("127.0.0.1:{}", free_port());
+        let address = free_address();
         let mut flags = vec![
             ("metadata-endpoints", etcd.endpoints()),
             ("broker-id", "broker-0".to_owned()),
@@ -110,7 +110,7 @@ impl Server {
         let flags = [
             ("metadata-endpoints", self.etcd.as_ref().expect("a cluster").endpoints()),
             ("broker-id", "broker-1".to_owned()),
-            ("broker-listen", format!("127.0.0.1:{}", free_port())),
+            ("broker-listen", free_address()),
             ("tier-url", tier_url(&self.directory)),
         ];
         self.processes.push(start("broker", &self.directory, "broker-health-listen", &flags));
@@ -149,7 +149,7 @@ fn start(
     health: &str,
     flags: &[(&str, String)],
 ) -> (Process, String) {
-    let health_address = format!("127.0.0.1:{}", free_port());
+    let health_address = free_address();
     let mut command = geminga();
     command.arg(role).arg(format!("--{health}={health_address}"));
     command.args(flags.iter().map(|(name, value)| format!("--{name}={value}")));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     apiserver::{Kubernetes, NAMESPACE, condition},
-    harness::{Standalone, eventually, free_port},
+    harness::{Standalone, eventually, free_address, free_port},
     resources::World,
 };
 
@@ -27,7 +27,7 @@ async fn waits(kubernetes: &Kubernetes, kind: &str, name: &str, words: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_and_subscriptions_wait_for_a_mirror_and_its_deletion_deletes_nothing() {
-    let kafka = format!("127.0.0.1:{}", free_port());
+    let kafka = free_address();
     let source = Standalone::start(&["--kafka-listen", &kafka]).await;
     let server = format!("http://{}", source.address);
     let client = Client::builder().server(&server).build().await.expect("a client");

@@ -14,7 +14,7 @@ use crate::{
     admission::private_ca,
     apiserver::{Kubernetes, NAMESPACE},
     command::ran,
-    harness::{Etcd, Process, eventually, eventually_ok, free_port, http_get, tool},
+    harness::{Etcd, Process, eventually, eventually_ok, free_address, free_port, http_get, tool},
     kubelet::Container,
     scripted::Scripted,
     secure::Release,
@@ -37,8 +37,7 @@ struct Account {
 
 impl Account {
     async fn start(kubernetes: &Kubernetes, name: &str, tls: Option<(&Path, &Path)>) -> Self {
-        let (root, address) =
-            (kubernetes.directory().join(name), format!("127.0.0.1:{}", free_port()));
+        let (root, address) = (kubernetes.directory().join(name), free_address());
         let (bucket, secret) = (root.join("geminga"), format!("secret-of-{name}"));
         fs::create_dir_all(&bucket).expect("a bucket");
         let mut command = Command::new(tool("versitygw"));

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    harness::{Process, free_port, geminga, http_get},
+    harness::{Process, free_address, free_port, geminga, http_get},
     number,
 };
 
@@ -42,7 +42,7 @@ impl Standalone {
             memory_limit_bytes,
             process: None,
             port: free_port(),
-            health: format!("127.0.0.1:{}", free_port()),
+            health: free_address(),
             directory: tempfile::tempdir().expect("a temporary directory"),
         };
         standalone.boot().await;

@@ -30,7 +30,7 @@ pub use etcd::Etcd;
 pub use listeners::{Addressing, Listeners};
 pub use load::{Load, client};
 pub use memory_cap::MemoryCap;
-pub use network::{Cut, Network};
+pub use network::{Cut, Network, free_address};
 pub use ports::free as free_port;
 pub use process::Process;
 pub use proxy::Proxy;

@@ -61,6 +61,12 @@ impl Host {
     }
 }
 
+/// `127.0.0.1:PORT` for a new listener.
+#[must_use]
+pub fn free_address() -> String {
+    Host::LOCAL.free_address()
+}
+
 /// The packets that a partition drops. Neither end is notified, and TCP sends them again after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use super::{Process, eventually, geminga, http_get, ports};
+use super::{Process, eventually, free_address, geminga, http_get};
 
 pub struct Standalone {
     pub process: Process,
@@ -40,7 +40,7 @@ impl Standalone {
     /// Starts one with these further flags, and does not wait.
     pub fn spawn(more: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let [address, health] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
+        let [address, health] = [(); 2].map(|()| free_address());
         let data = directory.path().join("data").display().to_string();
         let flags = ["--log-format", "json", "--listen", &address];
         let flags = [&flags[..], &["--health-listen", &health, "--data-dir", &data], more].concat();

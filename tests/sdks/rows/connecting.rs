@@ -12,11 +12,11 @@ use super::script::{
     TOPIC, accept_of, ask_consumer, batch_of, consuming, no_batch_comes, one_by_one, scripted,
     serve, stores,
 };
-use crate::{harness::free_port, language::Language, sdk::Sdk};
+use crate::{harness::free_address, language::Language, sdk::Sdk};
 
 /// An address where nobody listens.
 fn nobody() -> String {
-    format!("127.0.0.1:{}", free_port())
+    free_address()
 }
 
 pub(super) async fn not_owner_leads_to_the_owner(language: Language) {
