@@ -91,7 +91,7 @@ async def with_geminga(run: Run) -> None:
 
 def with_kafka(run: Run) -> None:
     """Delivery reports by poll, `consume` in batches, offsets committed in the background and at the end."""
-    from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+    from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
     from confluent_kafka.admin import AdminClient
     from confluent_kafka.cimpl import NewTopic
 
@@ -124,7 +124,15 @@ def with_kafka(run: Run) -> None:
             raise SystemExit("not everything was stored")
     # By default it rests a second whenever its queue of fetched messages is full.
     consumer = Consumer({**servers, "group.id": run.topic, "fetch.queue.backoff.ms": 10})
-    consumer.committed([TopicPartition(run.topic, 0)], TIMEOUT)
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            consumer.committed([TopicPartition(run.topic, 0)], TIMEOUT)
+            break
+        except KafkaException as error:
+            # A new Kafka names its coordinator before that is ready.
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR or time.monotonic() > deadline:
+                raise
     with run.phase("consume"):
         consumer.assign([TopicPartition(run.topic, 0, 1)])
         left = run.count
