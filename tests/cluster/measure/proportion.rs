@@ -47,7 +47,7 @@ async fn use_topic(client: &Client, n: usize) -> Option<Consumer> {
 }
 
 async fn run(topics: usize) -> Costs {
-    let server = Standalone::start().await;
+    let server = Standalone::start_within(Some(number("MEMORY_MIB", 8_192) << 20)).await;
     let ((cpu_before, memory_before), begun) = (server.usage_unscraped(), Instant::now());
     let mut clients = Vec::new();
     for _ in 0..topics.div_ceil(TOPICS_PER_CLIENT) {
@@ -70,7 +70,7 @@ async fn run(topics: usize) -> Costs {
     Costs { wall_ms: each(seconds), cpu_ms: each(cpu), memory_kb: each(memory) }
 }
 
-/// `TOPICS` with a client for each hundred, against a tenth of both. The server needs some GB of memory.
+/// `TOPICS` with a client for each hundred, against a tenth of both. `MEMORY_MIB` is the server's limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_and_clients() {
     geminga_runtime::limits::raise();

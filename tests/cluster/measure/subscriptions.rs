@@ -37,7 +37,7 @@ impl Standalone {
         Self::start_within(None).await
     }
 
-    async fn start_within(memory_limit_bytes: Option<u64>) -> Self {
+    pub(crate) async fn start_within(memory_limit_bytes: Option<u64>) -> Self {
         let mut standalone = Self {
             memory_limit_bytes,
             process: None,
@@ -432,7 +432,7 @@ async fn queue_backlog() {
 #[tokio::test(flavor = "multi_thread")]
 async fn timers() {
     let count = number("COUNT", 1_000_000);
-    let mut server = Standalone::start().await;
+    let mut server = Standalone::start_within(Some(number("MEMORY_MIB", 256) << 20)).await;
     let client = server.client().await;
     let name = topic_name("later").expect("a name");
     client.admin().create_topic(&name, 1).await.expect("created");
