@@ -1,4 +1,6 @@
-//! Lets a protocol send the clients of a namespace on standby to the other cluster (SB12).
+//! Tells a protocol the role of a namespace in its mirror, and lets it send the clients of a standby to the other cluster (SB12).
+
+use std::time::Duration;
 
 use geminga_proto::names::NamespaceName;
 
@@ -13,6 +15,22 @@ impl CoreHandle {
             self.shared.services.policies.cached_acls(&name).is_some()
                 && !self.shared.catalog.pairings().is_standby(&name)
         })
+    }
+
+    /// Whether a namespace is writable here and has a standby cluster, as last seen.
+    #[must_use]
+    pub fn has_standby(&self, namespace: &NamespaceName) -> bool {
+        let pairing = self.shared.catalog.pairings().get(namespace);
+        pairing.is_some_and(|it| !it.is_standby && it.has_peer())
+    }
+
+    /// The time of the namespace's last forced promotion, if that was within the retention of groups' offsets.
+    #[must_use]
+    pub fn recent_promotion_ms(&self, namespace: &NamespaceName) -> Option<u64> {
+        let catalog = &self.shared.catalog;
+        let at_ms = catalog.pairings().get(namespace)?.terms.last()?.at_ms;
+        let age = Duration::from_millis(catalog.now_ms().saturating_sub(at_ms));
+        (age < self.shared.config.kafka.expires).then_some(at_ms)
     }
 }
 

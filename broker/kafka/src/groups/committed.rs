@@ -1,5 +1,6 @@
 //! OffsetFetch. Any broker answers it, unless it has `require_stable` (KIP-447). The group's coordinator then stamps the read with its
-//! fence, so that no transaction of an earlier member can commit an offset after its successor has read one (TX15).
+//! fence, so that no transaction of an earlier member can commit an offset after its successor has read one (TX15). The coordinator
+//! also answers for a group that may have lost a commit, since only it knows the members.
 
 use geminga_core::{CursorOf, StableOffset, Subscription, Topic};
 use geminga_kafka_protocol::{
@@ -11,7 +12,7 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{access::Action, names::SubscriptionName, reason::Reason, storage::v1::Commit};
 
-use super::{Turn, names, offsets::subscribed, standby::reserve_named, turn};
+use super::{Turn, lost_commits, names, offsets::subscribed, standby::reserve_named, turn};
 use crate::{
     client::{Client, partition},
     distinct,
@@ -43,10 +44,14 @@ pub(crate) async fn fetch_offsets(
 ) -> OffsetFetchResponse {
     let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
     let answer = |asked: OffsetFetchGroup| async move {
-        match require_stable {
-            true => Box::pin(at_coordinator(client, asked, header)).await,
-            false => of_group(client, asked, None).await,
-        }
+        let answered = async {
+            Box::pin(reserve_named(client, &asked)).await?;
+            match require_stable || lost_commits::are_possible(client, &asked) {
+                true => Box::pin(at_coordinator(client, &asked, require_stable, header)).await,
+                false => of_group(client, &asked, None).await,
+            }
+        };
+        answered.await.unwrap_or_else(|failure| refused(client, asked, failure))
     };
     if header.version < GROUPS_SINCE {
         let asked = OffsetFetchGroup { group_id, topics, ..OffsetFetchGroup::default() };
@@ -60,49 +65,48 @@ pub(crate) async fn fetch_offsets(
     response
 }
 
+/// Version 1 has no code for the group, and its clients take a missing partition for one without an offset.
+fn refused(client: &Client, asked: OffsetFetchGroup, failure: Failure) -> CommittedGroup {
+    let error_code = client.tell(failure.of_group()).0;
+    let partition = |index| of_partition(client, index, StableOffset::Stable(None), error_code);
+    let topics = asked.topics.into_iter().flatten().map(|topic| CommittedTopic {
+        name: topic.name,
+        partitions: topic.partition_indexes.into_iter().map(partition).collect(),
+    });
+    CommittedGroup { group_id: asked.group_id, topics: topics.collect(), error_code }
+}
+
 async fn at_coordinator(
     client: &Client,
-    asked: OffsetFetchGroup,
+    asked: &OffsetFetchGroup,
+    require_stable: bool,
     header: &RequestHeader,
-) -> CommittedGroup {
+) -> Result<CommittedGroup, Failure> {
     let request = OffsetFetchRequest {
         groups: vec![asked.clone()],
-        require_stable: true,
+        require_stable,
         ..OffsetFetchRequest::default()
     };
     let relayed = RequestHeader { version: GROUPS_SINCE, ..header.clone() };
-    let stamp = match turn(client, &asked.group_id, &request, &relayed).await {
-        Ok(Turn::Answered(mut response)) => return response.groups.pop().unwrap_or_default(),
+    let stamp = match turn(client, &asked.group_id, &request, &relayed).await? {
+        Turn::Answered(mut response) => return Ok(response.groups.pop().unwrap_or_default()),
+        Turn::Here(_) if !require_stable => None,
         // A client that may only describe the group is nobody's successor.
-        Ok(Turn::Here(group)) if group.check_name(Action::Consume).is_err() => Ok(0),
-        Ok(Turn::Here(group)) => {
-            client.kafka.groups.with_fence(&group.key, 0, |_, _| ()).map(|((), fence)| fence)
-        }
-        Err(failure) => Err(failure),
+        Turn::Here(group) if group.check_name(Action::Consume).is_err() => Some(0),
+        Turn::Here(group) => Some(client.kafka.groups.with_fence(&group.key, 0, |_, _| ())?.1),
     };
-    let error_code = match stamp {
-        Ok(stamp) => return of_group(client, asked, Some(stamp)).await,
-        Err(failure) => client.tell(failure.of_group()).0,
-    };
-    CommittedGroup { group_id: asked.group_id, topics: Vec::new(), error_code }
+    of_group(client, asked, stamp).await
 }
 
 /// Without topics it returns every offset of the group. A transient error is reported for the whole group, since clients retry only
 /// at that level; a pending offset is the exception.
 async fn of_group(
     client: &Client,
-    OffsetFetchGroup { group_id, topics: asked, .. }: OffsetFetchGroup,
+    OffsetFetchGroup { group_id, topics: asked, .. }: &OffsetFetchGroup,
     stamp: Option<u64>,
-) -> CommittedGroup {
-    let (name, lists_all) = (names::subscription_of(&group_id), asked.is_none());
-    let name = match (name, &asked) {
-        (Ok(name), Some(named)) => {
-            let reserved = Box::pin(reserve_named(client, &name, named)).await;
-            reserved.map(|()| name)
-        }
-        (name, _) => name,
-    };
-    let asked = asked.unwrap_or_else(|| {
+) -> Result<CommittedGroup, Failure> {
+    let (name, lists_all) = (names::subscription_of(group_id), asked.is_none());
+    let asked = asked.clone().unwrap_or_else(|| {
         let topics = name
             .iter()
             .flat_map(|name| subscribed(client, name, Subscription::has_external_offsets));
@@ -113,7 +117,7 @@ async fn of_group(
             })
             .collect()
     });
-    let mut group = CommittedGroup { group_id, ..CommittedGroup::default() };
+    let mut group = CommittedGroup { group_id: group_id.clone(), ..CommittedGroup::default() };
     let mut topics = Vec::new();
     for TopicIndexes { name: topic, partition_indexes } in
         distinct(asked, |asked| asked.name.clone())
@@ -146,7 +150,10 @@ async fn of_group(
                 .then_some(CommittedTopic { name: topic, partitions }),
         );
     }
-    group
+    if let Ok(name) = &name {
+        Box::pin(lost_commits::replace(client, name, &mut group)).await?;
+    }
+    Ok(group)
 }
 
 fn of_partition(

@@ -4,7 +4,7 @@
 //!
 //! - `stored`: loads and writes the members, within the tenant's `budget`;
 //! - `table`: the groups of this broker; `keeper`: their timers; `attend`: reports their readers to segments;
-//! - `standby`: reserves subscriptions before the first commit;
+//! - `standby`: reserves subscriptions before the first commit; `lost_commits`: offsets after a forced promotion;
 //! - `names`: a group's subscription; `members`, `offsets`, `committed`, `admin`: the requests.
 
 mod admin;
@@ -12,6 +12,7 @@ mod attend;
 mod budget;
 mod committed;
 mod keeper;
+mod lost_commits;
 mod members;
 mod names;
 mod offsets;

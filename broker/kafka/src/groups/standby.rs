@@ -4,13 +4,13 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use geminga_core::{GroupStart, State};
-use geminga_kafka_protocol::{Code, messages::TopicIndexes};
+use geminga_kafka_protocol::{Code, messages::OffsetFetchGroup};
 use geminga_proto::{
     access::{Action, Scope},
     names::{SubscriptionName, TopicName},
 };
 
-use super::{Coordinated, offsets::settings};
+use super::{Coordinated, names, offsets::settings};
 use crate::{client::Client, failure::Failure, in_turns};
 
 /// The pause between two checks of a group's topics, so that their cost does not grow with the number of members.
@@ -18,18 +18,18 @@ const CHECK_EVERY_MS: u64 = 1_000;
 /// The pause between the attempts that a group's heartbeats make.
 const AGAIN_AFTER_MS: u64 = 10_000;
 
-/// Runs before an OffsetFetch is answered. A monitor that lists the groups may name every topic for each of them, which would use up
-/// the limit of subscriptions.
+/// Runs before an OffsetFetch is answered or relayed. A monitor that lists the groups may name every topic for each of them, which
+/// would use up the limit of subscriptions.
 pub(super) async fn reserve_named(
     client: &Client,
-    name: &SubscriptionName,
-    named: &[TopicIndexes],
+    asked: &OffsetFetchGroup,
 ) -> Result<(), Failure> {
-    if client.lists_groups.load(Ordering::Relaxed) {
+    if client.session.is_relayed() || client.lists_groups.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let topics = unsubscribed(client, name, named.iter().map(|one| &one.name));
-    reserve(client, name, &topics).await
+    let Ok(name) = names::subscription_of(&asked.group_id) else { return Ok(()) };
+    let topics = unsubscribed(client, &name, asked.topics.iter().flatten().map(|one| &one.name));
+    reserve(client, &name, &topics).await
 }
 
 impl Coordinated<'_> {

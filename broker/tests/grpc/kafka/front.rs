@@ -14,7 +14,7 @@ use crate::{
     newer::set_level,
 };
 
-pub(super) fn front(config: &mut BrokerConfig) {
+pub(crate) fn front(config: &mut BrokerConfig) {
     let (addressing, advertise) = (Addressing::Front, Some("front.example:9092".into()));
     config.set_listener(ListenerConfig { addressing, advertise, ..listener() });
 }

@@ -11,7 +11,7 @@ mod compaction;
 pub(crate) mod configs;
 mod data;
 mod epochs;
-mod front;
+pub(crate) mod front;
 mod groups;
 mod keys;
 mod late_requests;

@@ -1,5 +1,7 @@
 //! A Kafka group that has not committed yet (SB4, SB8).
 
+use std::time::Duration;
+
 use geminga_kafka_protocol::{
     Code,
     messages::{
@@ -9,18 +11,20 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{
     admin::v1::CreateSubscriptionRequest,
-    names::SubscriptionName,
+    names::{NamespaceName, SubscriptionName},
+    storage::v1::{Pairing, pairing::Term},
     v1::{SubscriptionSettings, SubscriptionStart, SubscriptionType},
 };
+use geminga_runtime::clock::{Clock, SystemClock};
 
 use super::{
-    Regions, TOPIC, force,
+    NAMESPACE, Regions, TOPIC, caught_up, force,
     mirrors::{OUTPUT, offsets, publish},
     owners::Side,
 };
 use crate::{
-    harness::{Cluster, eventually},
-    kafka::{Wire, listens},
+    harness::{Cluster, Pair, Settings, eventually},
+    kafka::{Wire, front::front, listens},
     types,
 };
 
@@ -34,10 +38,28 @@ async fn stable_offset(wire: &mut Wire, group: &str, topic: &str) -> (Code, i64)
     (group.error_code, group.topics[0].partitions[0].committed_offset)
 }
 
+/// The code and the offset of each partition in the answer. Without `partitions` the request names no topic.
+async fn offsets_of(wire: &mut Wire, group: &str, partitions: Option<i32>) -> Vec<(Code, i64)> {
+    let named =
+        |count| vec![TopicIndexes { name: "t".into(), partition_indexes: (0..count).collect() }];
+    let topics = partitions.map(named);
+    let groups = vec![OffsetFetchGroup { group_id: group.into(), topics, ..Default::default() }];
+    let group =
+        wire.ask(OffsetFetchRequest { groups, ..Default::default() }).await.groups.remove(0);
+    let partitions = group.topics.into_iter().flat_map(|topic| topic.partitions);
+    partitions.map(|one| (one.error_code, one.committed_offset)).collect()
+}
+
 async fn is_subscribed(cluster: &Cluster, group: &str, topic: &str) -> bool {
     let (id, name) =
         (cluster.topic_id(topic).await, SubscriptionName::parse(group).expect("a name"));
     cluster.broker().access().cached_subscription(id, &name).is_some()
+}
+
+/// Lists of groups and of their offsets cover only the client's own namespace.
+fn serves_the_namespace(settings: &mut Settings) {
+    listens(&mut settings.broker);
+    settings.broker.kafka.namespace = NamespaceName::parse(NAMESPACE).expect("a name");
 }
 
 fn has_peer(side: &Side) -> bool {
@@ -84,7 +106,7 @@ async fn listed(wire: &mut Wire) -> Vec<String> {
 
 #[tokio::test]
 async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promotion() {
-    let mut regions = Regions::start_as(|settings| listens(&mut settings.broker)).await;
+    let mut regions = Regions::start_as(serves_the_namespace).await;
     for topic in [TOPIC, OUTPUT] {
         regions.east.client().await.topic(topic, 1).await;
     }
@@ -114,7 +136,134 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
     let mut wire = Wire::to(regions.west.broker()).await;
     for group in ["classic", "consumer", "assigned", "stable"] {
         assert_eq!(wire.committed(group, TOPIC, 0).await, (Code::NONE, 0), "{group}");
+        // Such a request gets only stored offsets, as members do.
+        let is_stored = async || {
+            let mut wire = Wire::to(regions.west.broker()).await;
+            offsets_of(&mut wire, group, None).await == [(Code::NONE, 0)]
+        };
+        eventually("the offset is stored", is_stored).await;
     }
+}
+
+#[tokio::test]
+async fn a_consumer_without_a_reservation_skips_no_copied_message_after_a_forced_promotion() {
+    let mut regions = Regions::start_as(serves_the_namespace).await;
+    for topic in [TOPIC, OUTPUT] {
+        regions.east.client().await.topic(topic, 1).await;
+    }
+    let mut wire = Wire::to(regions.east.broker()).await;
+    for group in ["older", "of-two-topics"] {
+        assert_eq!(wire.committed(group, TOPIC, 0).await, NO_OFFSET);
+    }
+    assert_eq!(wire.commit("of-two-topics", OUTPUT, 0, 0).await, Code::NONE);
+    Box::pin(regions.pair()).await;
+    let mut wire = Wire::to(regions.east.broker()).await;
+    listed(&mut wire).await;
+    assert_eq!(wire.committed("listing", TOPIC, 0).await, NO_OFFSET);
+    publish(&regions.east, 3).await;
+    caught_up(&regions.west).await;
+    regions.east.kill().await;
+    force(&regions.west).await;
+
+    let mut wire = Wire::to(regions.west.broker()).await;
+    assert_eq!(stable_offset(&mut wire, "older", TOPIC).await, (Code::NONE, 0));
+    for group in ["older", "of-two-topics"] {
+        assert_eq!(wire.committed(group, TOPIC, 0).await, (Code::NONE, 0), "{group}");
+    }
+    assert_eq!(wire.committed("older", TOPIC, 1).await, NO_OFFSET, "no such partition");
+    assert_eq!(wire.committed("older", "public/dr/missing", 0).await, NO_OFFSET);
+    assert_eq!(wire.commit("older", TOPIC, 0, 2).await, Code::NONE);
+    assert_eq!(wire.committed("older", TOPIC, 0).await, (Code::NONE, 2));
+    regions.west.client().await.topic("public/dr/new", 1).await;
+    assert_eq!(wire.committed("older", "public/dr/new", 0).await, NO_OFFSET);
+
+    assert_eq!(listed(&mut wire).await, ["of-two-topics", "older"]);
+    assert_eq!(wire.committed("listing", TOPIC, 0).await, (Code::NONE, 0));
+    assert_eq!(wire.committed("of-two-topics", TOPIC, 0).await, NO_OFFSET, "for a lag monitor");
+}
+
+fn promote_and_remove_the_mirror(pairing: &mut Pairing) {
+    pairing.terms.push(Term { id: 1, at_ms: SystemClock.now().0 });
+    pairing.peer_cluster_id.clear();
+}
+
+/// Whether each of 16 partitions has an offset.
+fn are_given(offsets: &[(Code, i64)]) -> bool {
+    offsets.len() == 16 && offsets.iter().all(|(code, offset)| *code == Code::NONE && *offset >= 0)
+}
+
+#[tokio::test]
+async fn behind_a_front_only_groups_without_members_get_the_oldest_offset() {
+    let pair = Pair::start(front).await;
+    let side = Side::of(&pair.cluster, 16).await;
+    join_both(&mut Wire::to(pair.cluster.broker()).await).await;
+    side.change(promote_and_remove_the_mirror).await;
+    let brokers = [pair.cluster.broker(), &pair.other];
+    for broker in brokers {
+        eventually("it gets the oldest offsets", async || {
+            are_given(&offsets_of(&mut Wire::to(broker).await, "assigned", Some(16)).await)
+        })
+        .await;
+    }
+    for broker in brokers {
+        for group in ["classic", "consumer"] {
+            assert_eq!(Wire::to(broker).await.committed(group, "t", 0).await, NO_OFFSET, "{group}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_coordinator_gives_the_oldest_offsets_of_all_owners_and_the_others_refuse_each_partition()
+ {
+    let pair = Pair::start(listens).await;
+    let side = Side::of(&pair.cluster, 16).await;
+    side.change(promote_and_remove_the_mirror).await;
+    eventually("only the coordinator answers", async || {
+        let mut answers = Vec::new();
+        for broker in [pair.cluster.broker(), &pair.other] {
+            answers.push(offsets_of(&mut Wire::to(broker).await, "g", Some(16)).await);
+        }
+        answers.iter().any(|offsets| are_given(offsets))
+            && answers.contains(&vec![(Code::NOT_COORDINATOR, -1); 16])
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn behind_a_front_a_monitor_reserves_nothing() {
+    let pair = Pair::start(front).await;
+    let side = Side::of(&pair.cluster, 1).await;
+    for broker in [pair.cluster.broker(), &pair.other] {
+        let has_standby = async || broker.access().cached_pairings().get(&side.names[0]).is_some();
+        eventually("it has a standby", has_standby).await;
+    }
+    for broker in [pair.cluster.broker(), &pair.other] {
+        let mut monitor = Wire::to(broker).await;
+        listed(&mut monitor).await;
+        assert_eq!(stable_offset(&mut monitor, "g", "t").await, NO_OFFSET);
+    }
+    // Its subscription reaches the cache after any of `g`.
+    let mut wire = Wire::to(pair.cluster.broker()).await;
+    assert_eq!(stable_offset(&mut wire, "marker", "t").await, NO_OFFSET);
+    let is_reserved = async || is_subscribed(&pair.cluster, "marker", types::TOPIC).await;
+    eventually("a consumer reserves", is_reserved).await;
+    assert!(!is_subscribed(&pair.cluster, "g", types::TOPIC).await);
+}
+
+#[tokio::test]
+async fn the_oldest_offset_is_given_only_within_the_retention_of_offsets() {
+    let cluster = Cluster::start_with(|config| {
+        listens(config);
+        config.kafka.expires = Duration::from_millis(800);
+    })
+    .await;
+    let side = Side::of(&cluster, 1).await;
+    eventually("it has a standby", async || has_peer(&side)).await;
+    side.change(promote_and_remove_the_mirror).await;
+    eventually("it is promoted", async || !has_peer(&side)).await;
+    let has_none =
+        async || Wire::to(cluster.broker()).await.committed("g", "t", 0).await == NO_OFFSET;
+    eventually("it has no offset", has_none).await;
 }
 
 #[tokio::test]

@@ -219,13 +219,6 @@ impl Session {
 }
 
 impl CoreHandle {
-    /// Whether a namespace is writable here and has a standby cluster, as last seen.
-    #[must_use]
-    pub fn has_standby(&self, namespace: &NamespaceName) -> bool {
-        let pairing = self.shared.catalog.pairings().get(namespace);
-        pairing.is_some_and(|it| !it.is_standby && it.has_peer())
-    }
-
     /// A topic and its ready subscription from the metadata cache, for a group's coordinator.
     #[must_use]
     pub fn ready_subscription(
