@@ -5,7 +5,7 @@ use std::time::Duration;
 use geminga_proto::names::NamespaceName;
 
 use super::{Accepted, CoreHandle, Session};
-use crate::{auth::CachedAcls, errors::Refusal};
+use crate::{auth::CachedAcls, context::Context, errors::Refusal};
 
 impl CoreHandle {
     /// Whether the namespace exists and is not on standby, as last seen.
@@ -27,11 +27,14 @@ impl CoreHandle {
     /// The time of the namespace's last forced promotion, if that was within the retention of groups' offsets.
     #[must_use]
     pub fn recent_promotion_ms(&self, namespace: &NamespaceName) -> Option<u64> {
-        let catalog = &self.shared.catalog;
-        let at_ms = catalog.pairings().get(namespace)?.terms.last()?.at_ms;
-        let age = Duration::from_millis(catalog.now_ms().saturating_sub(at_ms));
-        (age < self.shared.config.kafka.expires).then_some(at_ms)
+        recent_promotion_ms(&self.shared, namespace)
     }
+}
+
+pub(super) fn recent_promotion_ms(shared: &Context, namespace: &NamespaceName) -> Option<u64> {
+    let at_ms = shared.catalog.pairings().get(namespace)?.terms.last()?.at_ms;
+    let age = Duration::from_millis(shared.catalog.now_ms().saturating_sub(at_ms));
+    (age < shared.config.kafka.expires).then_some(at_ms)
 }
 
 impl Accepted {

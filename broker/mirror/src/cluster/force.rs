@@ -29,7 +29,7 @@ const WARNINGS: [&str; 4] = [
     "both clusters may be writable until this one reaches the other: move all clients here",
     "messages above the ends here stay at the old source, where a fail-back saves them",
     "acknowledged messages may come again, a transaction or fan-out may be torn, and a recall may be undone",
-    "a Kafka consumer that assigns its own partitions would skip messages with `latest` if neither its first commit nor a reserved subscription was copied: if its group has no subscription here, set its offsets before it connects",
+    "for the time of kafka.expires_ms, a Kafka consumer that assigns its own partitions and has no offset begins at the oldest message, unless it chooses its position itself",
 ];
 
 #[boxed]

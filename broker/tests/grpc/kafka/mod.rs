@@ -148,7 +148,12 @@ impl Wire {
         self.produced().await
     }
 
-    async fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> FetchedPartition {
+    pub(crate) async fn fetch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> FetchedPartition {
         self.ask(fetch(topic, &[(partition, offset)], 0))
             .await
             .responses

@@ -5,7 +5,8 @@ use std::time::Duration;
 use geminga_kafka_protocol::{
     Code,
     messages::{
-        ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, HeartbeatRequest, JoinGroupRequest,
+        ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DeleteRecordsPartition,
+        DeleteRecordsRequest, DeleteRecordsTopic, HeartbeatRequest, JoinGroupRequest,
         ListGroupsRequest, OffsetFetchGroup, OffsetFetchRequest, Protocol, TopicIndexes,
     },
 };
@@ -180,6 +181,29 @@ async fn a_consumer_without_a_reservation_skips_no_copied_message_after_a_forced
     assert_eq!(listed(&mut wire).await, ["of-two-topics", "older"]);
     assert_eq!(wire.committed("listing", TOPIC, 0).await, (Code::NONE, 0));
     assert_eq!(wire.committed("of-two-topics", TOPIC, 0).await, NO_OFFSET, "for a lag monitor");
+}
+
+#[tokio::test]
+async fn a_consumer_that_the_log_start_overtakes_is_not_reset_while_copied_messages_are_left() {
+    let mut regions = Regions::start_as(serves_the_namespace).await;
+    regions.east.client().await.topic(TOPIC, 1).await;
+    Box::pin(regions.pair()).await;
+    publish(&regions.east, 3).await;
+    caught_up(&regions.west).await;
+    regions.east.kill().await;
+    force(&regions.west).await;
+
+    let mut wire = Wire::to(regions.west.broker()).await;
+    assert_eq!(wire.committed("g", TOPIC, 0).await, (Code::NONE, 0));
+    for (offset, expected) in [(2, (Code::NONE, true)), (3, (Code::OFFSET_OUT_OF_RANGE, false))] {
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
+        let deleted = wire.ask(DeleteRecordsRequest { topics, timeout_ms: 0 }).await;
+        assert_eq!(deleted.topics[0].partitions[0].low_watermark, offset);
+        let fetched = wire.fetch(TOPIC, 0, 0).await;
+        let has_records = !fetched.records.0.concat().is_empty();
+        assert_eq!((fetched.error_code, has_records), expected, "deleted below {offset}");
+    }
 }
 
 fn promote_and_remove_the_mirror(pairing: &mut Pairing) {

@@ -152,7 +152,7 @@ async fn a_forced_promotion_keeps_the_copied_schemas_and_skips_ids() {
     let first = east.register(NAMESPACE, "a", avro(r#""int""#)).await.unwrap();
     regions.pair().await;
     let report = force(&regions.west).await;
-    assert!(report.warnings.iter().any(|one| one.contains("first commit")), "{report:?}");
+    assert!(report.warnings.iter().any(|one| one.contains("oldest message")), "{report:?}");
     let west = regions.west.client().await;
     let register = async || west.register(NAMESPACE, "b", avro(r#""long""#)).await;
     eventually("it is writable", async || register().await.is_ok()).await;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 pub use geminga_managed_ledger::TimestampSought;
-use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
+use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch, list};
 use geminga_metadata::keys;
 use geminga_proto::{
     access::{Action, Scope},
@@ -33,7 +33,7 @@ use crate::{
     listener::Activity,
     ownership::Segment,
     relay,
-    session::{Owner, Routed, Session},
+    session::{Owner, Routed, Session, standby::recent_promotion_ms},
     spans, storage_errors,
     subscription::read_budget,
 };
@@ -358,6 +358,13 @@ impl Reader<'_> {
         self.session.check_read(self.segment.topic())
     }
 
+    /// Whether the log still has messages from before a recent forced promotion. That puts groups at the log start, where retention
+    /// overtakes them, and a reset to the end would skip those messages. So a read from below then begins at the log start (SB8).
+    fn has_promoted_messages(&self) -> bool {
+        list::cuts(self.segment.ledger().role()).any(|cut| self.start() < cut.offset)
+            && recent_promotion_ms(&self.session.shared, self.segment.topic().namespace()).is_some()
+    }
+
     /// Checks an offset from which the client will read, and keeps new batches in the cache for it. Any offset up to the log end is
     /// valid, also for a reader that stops before it.
     ///
@@ -366,9 +373,12 @@ impl Reader<'_> {
     /// client may have read further at the next owner.
     pub async fn begin_at(&self, offset: i64) -> Result<u64, ReadFailure> {
         let (start, end) = (self.start(), self.log_end());
-        if let Some(offset) = u64::try_from(offset).ok().filter(|at| (start..=end).contains(at)) {
+        if let Ok(offset) = u64::try_from(offset)
+            && offset <= end
+            && (offset >= start || self.has_promoted_messages())
+        {
             self.segment.ledger().follow();
-            return Ok(offset);
+            return Ok(offset.max(start));
         }
         if offset > end.cast_signed() {
             let list = self.session.ledger_list(self.segment.id()).await?;
@@ -471,7 +481,9 @@ impl Reader<'_> {
                 Ok(CompactedRead { batches: Vec::new(), next })
             }
             // A view that has nothing below the log begins at the log start all the same.
-            CompactedReadError::Read(ReadError::Trimmed { first }) if from.0 >= self.start() => {
+            CompactedReadError::Read(ReadError::Trimmed { first })
+                if from.0 >= self.start() || self.has_promoted_messages() =>
+            {
                 Ok(CompactedRead { batches: Vec::new(), next: first })
             }
             CompactedReadError::Read(ReadError::Trimmed { first }) => {
