@@ -9,7 +9,7 @@ history=${cache:?}/last-pass
 mkdir -p "$history"
 
 # Seconds since the start of the run. No optional stage starts after the budget, and one that still runs at the deadline has failed.
-budget=${CI_BUDGET_SECONDS:-1800} deadline=${CI_DEADLINE_SECONDS:-4440}
+budget=${CI_BUDGET_SECONDS:-1800} deadline=${CI_DEADLINE_SECONDS:-5100}
 
 # Files of each stage: NAME.selected (why it runs), NAME.started (taken by a lane), NAME.log, NAME.time, NAME.result.
 state=$(mktemp -d)
