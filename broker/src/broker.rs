@@ -10,7 +10,7 @@ use geminga_core::{
 };
 use geminga_exchanges::{ExchangeMetrics, Exchanges};
 use geminga_grpc::{Foreign, Health, HttpPort, PlainHttp};
-use geminga_kafka::{Kafka, KafkaMetrics};
+use geminga_kafka::{Kafka, KafkaMetrics, reserve_for_stored_groups};
 use geminga_mirror::{MirrorMetrics, Mirrors};
 use geminga_pulsar::{Pulsar, PulsarMetrics};
 use geminga_rocketmq::{Remoting, RocketMqMetrics};
@@ -82,7 +82,7 @@ impl Broker {
     pub async fn start(parts: BrokerParts, metrics: ProtocolMetrics) -> Result<Self, StartError> {
         let mut core = Core::start(parts).await?;
         let exchanges = core.extend(|access| Exchanges::start(access, metrics.exchanges));
-        let mirrors = Mirrors::start(core.access(), metrics.mirrors);
+        let mirrors = Mirrors::start(core.access(), metrics.mirrors, reserve_for_stored_groups);
         let handle = core.handle().clone();
 
         let kafka = Kafka::new(handle.clone(), metrics.kafka);

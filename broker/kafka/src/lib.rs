@@ -40,7 +40,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, future::BoxFuture, stream};
 
-pub use self::metrics::KafkaMetrics;
+pub use self::{groups::reserve_for_stored_groups, metrics::KafkaMetrics};
 use geminga_core::{
     Accepted, Brokers, CoreHandle, ProducerIds, Protocol, Socket,
     config::{KAFKA, KafkaConfig},

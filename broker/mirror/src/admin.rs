@@ -20,7 +20,11 @@ use geminga_runtime::{boxed, watch};
 use prost::Message;
 
 use crate::{
-    cluster::{self, failback, force, pair, serve, switch},
+    cluster::{
+        self, failback, force, pair,
+        serve::{self, ReserveGroups},
+        switch,
+    },
     context::{Context, credentials_of},
     kafka::{
         check, groups,
@@ -38,7 +42,10 @@ const UNSTORED: Revision = Revision(-1);
 
 /// The mirrors at one broker. Cheap to clone.
 #[derive(Clone)]
-pub struct Mirrors(Runner);
+pub struct Mirrors {
+    runner: Runner,
+    reserve_groups: ReserveGroups,
+}
 
 impl fmt::Debug for Mirrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -49,22 +56,29 @@ impl fmt::Debug for Mirrors {
 impl Mirrors {
     /// They run until the broker drains.
     #[must_use]
-    pub fn start(access: CoreAccess, metrics: MirrorMetrics) -> Self {
-        Self(Runner::start(Context {
-            access: Arc::new(access),
-            metrics,
-            cache: watch::Sender::default(),
-        }))
+    pub fn start(
+        access: CoreAccess,
+        metrics: MirrorMetrics,
+        reserve_groups: ReserveGroups,
+    ) -> Self {
+        let context =
+            Context { access: Arc::new(access), metrics, cache: watch::Sender::default() };
+        Self { runner: Runner::start(context), reserve_groups }
     }
 
     /// Answers the mirror of another cluster.
     pub fn answer(&self, session: Session, request: SourceRequest) -> Call<'static, SourceReply> {
-        serve::answer(Arc::clone(&self.0.context.access), session, request)
+        serve::answer(
+            Arc::clone(&self.runner.context.access),
+            self.reserve_groups,
+            session,
+            request,
+        )
     }
 
     #[must_use]
     pub fn admin(&self, session: Session) -> MirrorsAdmin {
-        MirrorsAdmin { runner: self.0.clone(), session }
+        MirrorsAdmin { runner: self.runner.clone(), session }
     }
 }
 

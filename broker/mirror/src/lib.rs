@@ -25,6 +25,7 @@ use geminga_proto::{admin::v1::MirrorProblem, reason::Reason};
 
 pub use self::{
     admin::{Mirrors, MirrorsAdmin},
+    cluster::serve::ReserveGroups,
     metrics::MirrorMetrics,
 };
 

@@ -14,7 +14,7 @@ use geminga_proto::access::Action;
 
 use super::{
     Coordinated, Turn, names,
-    offsets::{is_own, native, subscribed},
+    offsets::{is_listed, is_own, native, subscribed},
     table::Entry,
     turn,
 };
@@ -153,8 +153,7 @@ fn own_groups(client: &Client) -> BTreeMap<String, ListedGroup> {
     let mut groups = BTreeMap::new();
     for topic in client.topics() {
         for found in client.session.cached_subscriptions(&topic) {
-            if found.has_external_offsets()
-                && !found.is_reserved()
+            if is_listed(&found)
                 && let Some(group) = names::group_of(&found.name)
                 && !groups.contains_key(&group)
                 && client.kafka.other_coordinator((&client.namespace, &group)).is_none()

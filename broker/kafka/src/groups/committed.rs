@@ -12,7 +12,9 @@ use geminga_kafka_protocol::{
 };
 use geminga_proto::{access::Action, names::SubscriptionName, reason::Reason, storage::v1::Commit};
 
-use super::{Turn, lost_commits, names, offsets::subscribed, standby::reserve_named, turn};
+use super::{
+    Turn, has_members, lost_commits, names, offsets::subscribed, standby::reserve_named, turn,
+};
 use crate::{
     client::{Client, partition},
     distinct,
@@ -22,18 +24,21 @@ use crate::{
 /// The first version that asks for several groups.
 const GROUPS_SINCE: i16 = 8;
 
+/// A topic and the group's subscription there, if they exist.
+type Found = Option<(Topic, Option<Subscription>)>;
+
 /// A topic of the request.
 struct Asked {
     topic: String,
     indexes: Vec<i32>,
-    /// None if the topic or the group's subscription does not exist.
-    found: Result<Option<(Topic, Subscription)>, Failure>,
+    found: Result<Found, Failure>,
 }
 
 impl Asked {
     fn cursor(&self, index: i32) -> Option<CursorOf<'_>> {
         let (topic, subscription) = self.found.as_ref().ok()?.as_ref()?;
-        Some(CursorOf { topic, subscription, segment: partition(topic, index).ok()?.segment })
+        let segment = partition(topic, index).ok()?.segment;
+        Some(CursorOf { topic, subscription: subscription.as_ref()?, segment })
     }
 }
 
@@ -43,24 +48,18 @@ pub(crate) async fn fetch_offsets(
     header: &RequestHeader,
 ) -> OffsetFetchResponse {
     let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
-    let answer = |asked: OffsetFetchGroup| async move {
-        let answered = async {
-            Box::pin(reserve_named(client, &asked)).await?;
-            match require_stable || lost_commits::are_possible(client, &asked) {
-                true => Box::pin(at_coordinator(client, &asked, require_stable, header)).await,
-                false => of_group(client, &asked, None).await,
-            }
-        };
+    let answer_or_refuse = |asked: OffsetFetchGroup| async move {
+        let answered = Box::pin(answer(client, &asked, require_stable, header));
         answered.await.unwrap_or_else(|failure| refused(client, asked, failure))
     };
     if header.version < GROUPS_SINCE {
         let asked = OffsetFetchGroup { group_id, topics, ..OffsetFetchGroup::default() };
-        let CommittedGroup { topics, error_code, .. } = answer(asked).await;
+        let CommittedGroup { topics, error_code, .. } = answer_or_refuse(asked).await;
         return OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() };
     }
     let mut response = OffsetFetchResponse::default();
     for asked in distinct(groups, |asked| asked.group_id.clone()) {
-        response.groups.push(answer(asked).await);
+        response.groups.push(answer_or_refuse(asked).await);
     }
     response
 }
@@ -69,48 +68,63 @@ pub(crate) async fn fetch_offsets(
 fn refused(client: &Client, asked: OffsetFetchGroup, failure: Failure) -> CommittedGroup {
     let error_code = client.tell(failure.of_group()).0;
     let partition = |index| of_partition(client, index, StableOffset::Stable(None), error_code);
-    let topics = asked.topics.into_iter().flatten().map(|topic| CommittedTopic {
+    let topics = named(asked.topics.unwrap_or_default()).map(|topic| CommittedTopic {
         name: topic.name,
         partitions: topic.partition_indexes.into_iter().map(partition).collect(),
     });
     CommittedGroup { group_id: asked.group_id, topics: topics.collect(), error_code }
 }
 
-async fn at_coordinator(
+/// Each topic and partition once.
+fn named(topics: Vec<TopicIndexes>) -> impl Iterator<Item = TopicIndexes> {
+    distinct(topics, |topic| topic.name.clone()).into_iter().map(|topic| TopicIndexes {
+        partition_indexes: distinct(topic.partition_indexes, |index| *index),
+        ..topic
+    })
+}
+
+async fn answer(
     client: &Client,
     asked: &OffsetFetchGroup,
     require_stable: bool,
     header: &RequestHeader,
 ) -> Result<CommittedGroup, Failure> {
-    let request = OffsetFetchRequest {
-        groups: vec![asked.clone()],
-        require_stable,
-        ..OffsetFetchRequest::default()
+    let group_id = asked.group_id.clone();
+    let name = match names::subscription_of(&group_id) {
+        Err(_) if !require_stable && asked.topics.as_ref().is_none_or(Vec::is_empty) => {
+            return Ok(CommittedGroup { group_id, ..CommittedGroup::default() });
+        }
+        name => name?,
     };
-    let relayed = RequestHeader { version: GROUPS_SINCE, ..header.clone() };
-    let stamp = match turn(client, &asked.group_id, &request, &relayed).await? {
-        Turn::Answered(mut response) => return Ok(response.groups.pop().unwrap_or_default()),
-        Turn::Here(_) if !require_stable => None,
-        // A client that may only describe the group is nobody's successor.
-        Turn::Here(group) if group.check_name(Action::Consume).is_err() => Some(0),
-        Turn::Here(group) => Some(client.kafka.groups.with_fence(&group.key, 0, |_, _| ())?.1),
-    };
-    of_group(client, asked, stamp).await
+    Box::pin(reserve_named(client, &name, asked)).await?;
+    let mut stamp = None;
+    if require_stable || lost_commits::are_possible(client, &name, asked) {
+        let groups = vec![asked.clone()];
+        let request = OffsetFetchRequest { groups, require_stable, ..Default::default() };
+        let relayed = RequestHeader { version: GROUPS_SINCE, ..header.clone() };
+        stamp = match Box::pin(turn(client, &group_id, &request, &relayed)).await? {
+            Turn::Answered(mut response) => return Ok(response.groups.pop().unwrap_or_default()),
+            Turn::Here(_) if !require_stable => None,
+            // A client that may only describe the group is nobody's successor.
+            Turn::Here(group) if group.check_name(Action::Consume).is_err() => Some(0),
+            Turn::Here(group) => Some(client.kafka.groups.with_fence(&group.key, 0, |_, _| ())?.1),
+        };
+    }
+    of_group(client, &name, asked, stamp).await
 }
 
 /// Without topics it returns every offset of the group. A transient error is reported for the whole group, since clients retry only
 /// at that level; a pending offset is the exception.
 async fn of_group(
     client: &Client,
-    OffsetFetchGroup { group_id, topics: asked, .. }: &OffsetFetchGroup,
+    name: &SubscriptionName,
+    request: &OffsetFetchGroup,
     stamp: Option<u64>,
 ) -> Result<CommittedGroup, Failure> {
-    let (name, lists_all) = (names::subscription_of(group_id), asked.is_none());
-    let asked = asked.clone().unwrap_or_else(|| {
-        let topics = name
-            .iter()
-            .flat_map(|name| subscribed(client, name, Subscription::has_external_offsets));
-        topics
+    let (group_id, lists_all) = (&request.group_id, request.topics.is_none());
+    let asked = request.topics.clone().unwrap_or_else(|| {
+        subscribed(client, name, Subscription::has_external_offsets)
+            .into_iter()
             .map(|(topic, _)| TopicIndexes {
                 name: client.shown(&topic.name),
                 partition_indexes: (0..topic.segments.len() as i32).collect(),
@@ -119,39 +133,38 @@ async fn of_group(
     });
     let mut group = CommittedGroup { group_id: group_id.clone(), ..CommittedGroup::default() };
     let mut topics = Vec::new();
-    for TopicIndexes { name: topic, partition_indexes } in
-        distinct(asked, |asked| asked.name.clone())
-    {
-        let found = match &name {
-            Ok(name) => Box::pin(find(client, &topic, name, lists_all)).await,
-            Err(failure) => Err(failure.clone()),
-        };
-        topics.push(Asked { topic, indexes: distinct(partition_indexes, |index| *index), found });
+    for TopicIndexes { name: topic, partition_indexes: indexes } in named(asked) {
+        let found = Box::pin(find(client, &topic, name, lists_all)).await;
+        topics.push(Asked { topic, indexes, found });
     }
     let offsets = Box::pin(read(client, &topics, stamp)).await;
-    for (Asked { topic, indexes, .. }, found) in topics.into_iter().zip(offsets) {
-        let (offsets, error_code) = match found {
+    // A promotion may have come during the reads.
+    let gets_oldest =
+        lost_commits::are_possible(client, name, request) && !has_members(client, group_id);
+    for (Asked { topic, indexes, mut found }, offsets) in topics.into_iter().zip(offsets) {
+        let (offsets, error_code) = match offsets {
             Ok(offsets) => (offsets, Code::NONE),
             // It was deleted just now.
             Err(failure) if failure.code == Code::UNKNOWN_TOPIC_OR_PARTITION => {
+                found = Ok(None);
                 (none(&indexes), Code::NONE)
             }
             Err(failure) => (none(&indexes), client.tell(failure.of_group()).0),
         };
         group.error_code = if error_code == Code::NONE { group.error_code } else { error_code };
-        let partitions: Vec<_> = indexes
+        let mut partitions: Vec<_> = indexes
             .into_iter()
             .zip(offsets)
             .filter(|(_, offset)| !lists_all || *offset != StableOffset::Stable(None))
             .map(|(index, offset)| of_partition(client, index, offset, error_code))
             .collect();
+        if gets_oldest && let Ok(Some((topic, _))) = &found {
+            Box::pin(lost_commits::replace(client, name, topic, &mut partitions)).await?;
+        }
         group.topics.extend(
             (!lists_all || !partitions.is_empty())
                 .then_some(CommittedTopic { name: topic, partitions }),
         );
-    }
-    if let Ok(name) = &name {
-        Box::pin(lost_commits::replace(client, name, &mut group)).await?;
     }
     Ok(group)
 }
@@ -190,7 +203,7 @@ async fn find(
     topic: &str,
     name: &SubscriptionName,
     lists_all: bool,
-) -> Result<Option<(Topic, Subscription)>, Failure> {
+) -> Result<Found, Failure> {
     let session = &client.session;
     let Ok(topic) = client.name_of(topic) else { return Ok(None) };
     session.check_subscription(Action::Describe, &topic, name)?;
@@ -213,7 +226,7 @@ async fn find(
     if !lists_all && let Some(found) = &subscription {
         found.check_released(topic.standby.is_some())?;
     }
-    Ok(subscription.map(|subscription| (topic, subscription)))
+    Ok(Some((topic, subscription)))
 }
 
 /// For each topic, the offsets of its partitions or its first failure.

@@ -3,10 +3,10 @@
 
 use std::sync::atomic::Ordering;
 
-use geminga_core::{Refusal, Subscription, Topic};
+use geminga_core::{Refusal, Topic};
 use geminga_kafka_protocol::{
     Code,
-    messages::{CommittedGroup, CommittedPartition, CommittedTopic, OffsetFetchGroup},
+    messages::{CommittedPartition, OffsetFetchGroup},
 };
 use geminga_proto::{
     access::{Action, Scope},
@@ -14,72 +14,39 @@ use geminga_proto::{
     v1::{SubscriptionStart, read_from::From as Place},
 };
 
-use super::{has_members, names, offsets::subscribed};
+use super::offsets::{is_listed, subscribed};
 use crate::{
     client::{Client, partition},
-    failure::Failure,
     in_turns,
 };
 
-/// Whether [`replace`] may change the answer to this request.
-pub(super) fn are_possible(client: &Client, asked: &OffsetFetchGroup) -> bool {
-    let Ok(name) = names::subscription_of(&asked.group_id) else { return false };
-    asked.topics.iter().flatten().any(|topic| promoted(client, &name, &topic.name).is_some())
-        && !is_monitor(client, &name)
+/// Whether the request needs [`replace`], unless its group has members. A lag monitor lists the groups, and may then name every topic
+/// for each of them.
+pub(super) fn are_possible(
+    client: &Client,
+    name: &SubscriptionName,
+    asked: &OffsetFetchGroup,
+) -> bool {
+    let mut topics = asked.topics.iter().flatten().flat_map(|topic| client.name_of(&topic.name));
+    topics.any(|topic| promoted_ms(client, name, &topic).is_some())
+        && (!client.lists_groups.load(Ordering::Relaxed)
+            || subscribed(client, name, is_listed).is_empty())
 }
 
-/// Gives the oldest offset to each partition of the answer that may have lost its only commit.
+/// Gives the oldest offset to each partition that may have lost its only commit.
 pub(super) async fn replace(
     client: &Client,
     name: &SubscriptionName,
-    group: &mut CommittedGroup,
-) -> Result<(), Failure> {
-    let lacks_offsets = |topic: &&mut CommittedTopic| topic.partitions.iter().any(has_no_offset);
-    let topics: Vec<_> = (group.topics.iter_mut().filter(lacks_offsets))
-        .filter_map(|topic| Some((promoted(client, name, &topic.name)?, topic)))
-        .collect();
-    if topics.is_empty() || has_members(client, &group.group_id) || is_monitor(client, name) {
+    topic: &Topic,
+    partitions: &mut [CommittedPartition],
+) -> Result<(), Refusal> {
+    // A copied topic has its time from the other cluster's clock.
+    let is_older = |at_ms| topic.created_at_ms <= at_ms || topic.home.is_some();
+    if !promoted_ms(client, name, &topic.name).is_some_and(is_older) {
         return Ok(());
     }
-    for ((topic, promoted_ms), answer) in topics {
-        let topic = match client.session.stored_topic(&topic).await.map_err(Failure::from) {
-            Err(failure) if failure.code == Code::UNKNOWN_TOPIC_OR_PARTITION => continue,
-            found => found?,
-        };
-        // A copied topic has its time from the other cluster's clock.
-        if topic.created_at_ms <= promoted_ms || topic.home.is_some() {
-            Box::pin(give_oldest(client, &topic, answer)).await?;
-            tracing::info!(topic = %topic.name, subscription = %name, "a Kafka group without an offset gets the oldest one, since a forced promotion may have lost its commit");
-        }
-    }
-    Ok(())
-}
-
-fn has_no_offset(partition: &CommittedPartition) -> bool {
-    partition.committed_offset < 0 && partition.error_code == Code::NONE
-}
-
-/// The topic's full name and the time of its recent forced promotion, if the client may commit there.
-fn promoted(client: &Client, name: &SubscriptionName, topic: &str) -> Option<(TopicName, u64)> {
-    let topic = client.name_of(topic).ok()?;
-    let at_ms = client.kafka.core.recent_promotion_ms(topic.namespace())?;
-    let scope = Scope::Subscription(topic.clone(), name.clone());
-    client.session.may(Action::Consume, &scope).then_some((topic, at_ms))
-}
-
-/// A lag monitor lists the groups, and may then name every topic for each of them.
-fn is_monitor(client: &Client, name: &SubscriptionName) -> bool {
-    let is_listed = |found: &Subscription| found.has_external_offsets() && !found.is_reserved();
-    client.lists_groups.load(Ordering::Relaxed) && !subscribed(client, name, is_listed).is_empty()
-}
-
-async fn give_oldest(
-    client: &Client,
-    topic: &Topic,
-    answer: &mut CommittedTopic,
-) -> Result<(), Refusal> {
     let mut calls = Vec::new();
-    for one in answer.partitions.iter_mut().filter(|one| has_no_offset(one)) {
+    for one in partitions.iter_mut().filter(|one| has_no_offset(one)) {
         let Ok(id) = partition(topic, one.partition_index) else { continue };
         calls.push(async move {
             let earliest = Place::At(SubscriptionStart::Earliest.into());
@@ -87,5 +54,19 @@ async fn give_oldest(
             found.map(|(offset, _)| one.committed_offset = offset.cast_signed())
         });
     }
+    if !calls.is_empty() {
+        tracing::info!(topic = %topic.name, subscription = %name, "a Kafka group without an offset gets the oldest one, since a forced promotion may have lost its commit");
+    }
     in_turns(calls).await.into_iter().collect()
+}
+
+fn has_no_offset(partition: &CommittedPartition) -> bool {
+    partition.committed_offset < 0 && partition.error_code == Code::NONE
+}
+
+/// The time of the topic's recent forced promotion, if the client may commit there.
+fn promoted_ms(client: &Client, name: &SubscriptionName, topic: &TopicName) -> Option<u64> {
+    let at_ms = client.kafka.core.recent_promotion_ms(topic.namespace())?;
+    let scope = Scope::Subscription(topic.clone(), name.clone());
+    client.session.may(Action::Consume, &scope).then_some(at_ms)
 }

@@ -27,6 +27,7 @@ use geminga_proto::{
     v1::SubscriptionType,
 };
 
+pub use self::standby::reserve_for_stored_groups;
 use self::table::Key;
 pub(super) use self::{
     admin::{delete, describe, describe_consumers, list},

@@ -438,6 +438,11 @@ pub(super) fn subscribed(
     client.topics().filter_map(with_subscription).collect()
 }
 
+/// Whether the subscription adds its group to Kafka's list.
+pub(super) fn is_listed(subscription: &Subscription) -> bool {
+    subscription.has_external_offsets() && !subscription.is_reserved()
+}
+
 /// Whether a consumer group created the subscription and no native consumer has used it. Kafka's tools may delete only these.
 pub(super) fn is_own(subscription: &Subscription) -> bool {
     subscription.has_external_offsets() && subscription.group_seen_at_ms.is_some()

@@ -1,39 +1,84 @@
-//! In a namespace with a standby, a group's subscription is reserved as soon as a client that may consume names the topic. The standby
-//! then gets the subscription before any later message (SB4), and a forced promotion gives it an offset (SB8).
+//! In a namespace with a standby, a group's subscription is reserved as soon as a client that may consume names the topic, and at
+//! the pairing for members that named it earlier. The standby then gets the subscription before any later message (SB4), and a forced
+//! promotion gives it an offset (SB8).
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use geminga_core::{GroupStart, State};
+use geminga_core::{Call, CoreHandle, GroupStart, Refusal, Session, State};
 use geminga_kafka_protocol::{Code, messages::OffsetFetchGroup};
 use geminga_proto::{
     access::{Action, Scope},
-    names::{SubscriptionName, TopicName},
+    names::{NamespaceName, SubscriptionName, TopicName},
 };
 
-use super::{Coordinated, names, offsets::settings};
-use crate::{client::Client, failure::Failure, in_turns};
+use super::{Coordinated, names, offsets::settings, stored, table::Key};
+use crate::{
+    AT_ONCE,
+    client::{Client, full_name},
+    failure::Failure,
+    in_turns,
+};
 
 /// The pause between two checks of a group's topics, so that their cost does not grow with the number of members.
 const CHECK_EVERY_MS: u64 = 1_000;
 /// The pause between the attempts that a group's heartbeats make.
 const AGAIN_AFTER_MS: u64 = 10_000;
 
+type Reservations = BTreeSet<(TopicName, SubscriptionName)>;
+
+/// Reserves the subscriptions of all stored members in these namespaces. A group of any namespace may read their topics.
+pub fn reserve_for_stored_groups<'a>(
+    core: &'a CoreHandle,
+    session: &'a Session,
+    namespaces: &'a [NamespaceName],
+) -> Call<'a, ()> {
+    let is_missing = move |(topic, name): &(TopicName, SubscriptionName)| {
+        namespaces.contains(topic.namespace()) && core.ready_subscription(topic, name).is_none()
+    };
+    Box::pin(async move {
+        let mut after = None;
+        loop {
+            let page = core.state_store().list(after, AT_ONCE).await?;
+            let mut reads = Vec::new();
+            for (key, _) in &page.keys {
+                reads.push(of_stored_members(core, key));
+            }
+            let mut missing = Reservations::new();
+            for wanted in in_turns(reads).await {
+                missing.append(&mut wanted?);
+            }
+            missing.retain(is_missing);
+            reserve(session, &missing).await?;
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    })
+}
+
 /// Runs before an OffsetFetch is answered or relayed. A monitor that lists the groups may name every topic for each of them, which
-/// would use up the limit of subscriptions.
+/// would use up the limit of subscriptions. So such a connection reserves only what the group's members read.
 pub(super) async fn reserve_named(
     client: &Client,
+    name: &SubscriptionName,
     asked: &OffsetFetchGroup,
-) -> Result<(), Failure> {
-    if client.session.is_relayed() || client.lists_groups.load(Ordering::Relaxed) {
+) -> Result<(), Refusal> {
+    if client.session.is_relayed() {
         return Ok(());
     }
-    let Ok(name) = names::subscription_of(&asked.group_id) else { return Ok(()) };
-    let topics = unsubscribed(client, &name, asked.topics.iter().flatten().map(|one| &one.name));
-    reserve(client, &name, &topics).await
+    let mut missing = missing(client, name, asked.topics.iter().flatten().map(|one| &one.name));
+    if !missing.is_empty() && client.lists_groups.load(Ordering::Relaxed) {
+        let key = (client.namespace.clone(), asked.group_id.clone());
+        let read = Box::pin(of_stored_members(&client.kafka.core, &key));
+        let of_members = client.session.in_lookup_turn(read).await?;
+        missing.retain(|one| of_members.contains(one));
+    }
+    reserve(&client.session, &missing).await
 }
 
 impl Coordinated<'_> {
-    /// Members may have asked for their offsets before there was a standby. Their heartbeat does not wait for this.
+    /// The pairing misses members that were not stored then. Their heartbeat does not wait for this.
     pub(super) fn reserve_for_members(&self) {
         let (core, groups) = (&self.client.kafka.core, &self.client.kafka.groups);
         let now_ms = groups.now_ms();
@@ -47,26 +92,32 @@ impl Coordinated<'_> {
         if is_due != Some(true) {
             return;
         }
-        let topics = unsubscribed(self.client, &self.subscription, groups.topics(&self.key).iter());
-        if topics.is_empty() {
+        let missing = missing(self.client, &self.subscription, groups.topics(&self.key).iter());
+        if missing.is_empty() {
             return;
         }
         groups.look(&self.key, |entry| entry.reserve_at_ms = now_ms + AGAIN_AFTER_MS);
-        let (client, name) = (self.client.clone(), self.subscription.clone());
+        let session = self.client.session.clone();
         core.spawn_stream("kafka reservation", async move {
-            if let Err(failure) = Box::pin(reserve(&client, &name, &topics)).await {
-                tracing::warn!(subscription = %name, error = %failure.message, "failed to reserve a Kafka group's subscription for the standby; will retry");
+            if let Err(refusal) = Box::pin(reserve(&session, &missing)).await {
+                tracing::warn!(%refusal, "failed to reserve a Kafka group's subscription for the standby; will retry");
             }
         });
     }
 }
 
-/// The topics that have a standby and lack the subscription, as last seen, if a commit of the client could create it.
-fn unsubscribed<'a>(
+async fn of_stored_members(core: &CoreHandle, key: &Key) -> Result<Reservations, Refusal> {
+    let Ok(name) = names::subscription_of(&key.1) else { return Ok(Reservations::new()) };
+    let reservation = |topic: &String| Some((full_name(&key.0, topic).ok()?, name.clone()));
+    Ok(stored::topics(core, key).await?.iter().filter_map(reservation).collect())
+}
+
+/// The subscriptions that topics with a standby lack, as last seen, if a commit of the client could create them.
+fn missing<'a>(
     client: &Client,
     name: &SubscriptionName,
     topics: impl Iterator<Item = &'a String>,
-) -> BTreeSet<TopicName> {
+) -> Reservations {
     let (core, session) = (&client.kafka.core, &client.session);
     let lacks_it = |topic: &TopicName| {
         let scope = || Scope::Subscription(topic.clone(), name.clone());
@@ -76,32 +127,39 @@ fn unsubscribed<'a>(
             && session.may(Action::Subscribe, &scope())
             && session.may_use_group(Action::Consume, &client.namespace, name)
     };
-    topics.filter_map(|topic| client.name_of(topic).ok()).filter(lacks_it).collect()
+    let topics = topics.filter_map(|topic| client.name_of(topic).ok()).filter(lacks_it);
+    topics.map(|topic| (topic, name.clone())).collect()
 }
 
-async fn reserve(
-    client: &Client,
-    name: &SubscriptionName,
-    topics: &BTreeSet<TopicName>,
-) -> Result<(), Failure> {
+async fn reserve(session: &Session, missing: &Reservations) -> Result<(), Refusal> {
     let mut calls = Vec::new();
-    for topic in topics {
-        calls.push(async move { Box::pin(reserve_on(client, name, topic)).await });
+    for (topic, name) in missing {
+        calls.push(async move {
+            let Err(refusal) = Box::pin(reserve_one(session, topic, name)).await else {
+                return Ok(());
+            };
+            match Failure::from(refusal.clone()).code {
+                Code::UNKNOWN_TOPIC_OR_PARTITION => Ok(()),
+                // At the limit of subscriptions the group cannot commit either, so it has no commit to lose.
+                Code::POLICY_VIOLATION => Ok(()),
+                _ => {
+                    let message = format!(
+                        "cannot reserve subscription {name} of {topic} for a Kafka group: {}",
+                        refusal.message
+                    );
+                    Err(Refusal { message, ..refusal })
+                }
+            }
+        });
     }
-    in_turns(calls).await.into_iter().try_for_each(|result| match result {
-        Err(failure) if failure.code == Code::UNKNOWN_TOPIC_OR_PARTITION => Ok(()),
-        // At the limit of subscriptions the group cannot commit either, so it has no commit to lose.
-        Err(failure) if failure.code == Code::POLICY_VIOLATION => Ok(()),
-        other => other,
-    })
+    in_turns(calls).await.into_iter().collect()
 }
 
-async fn reserve_on(
-    client: &Client,
-    name: &SubscriptionName,
+async fn reserve_one(
+    session: &Session,
     topic: &TopicName,
-) -> Result<(), Failure> {
-    let session = &client.session;
+    name: &SubscriptionName,
+) -> Result<(), Refusal> {
     let topic = session.stored_topic(topic).await?;
     let found = session.stored_subscription(&topic, name).await?;
     if found.is_none_or(|found| found.state != State::Ready) {

@@ -6,10 +6,10 @@
 //!
 //! Commits carry the *fence* of the last write to their cursors.
 
-use std::{io::Read as _, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io::Read as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use geminga_core::{STATE_BYTES_MAX, StateRead, StateStore, StateVersion};
+use geminga_core::{CoreHandle, Refusal, STATE_BYTES_MAX, StateRead, StateStore, StateVersion};
 use geminga_kafka_protocol::Code;
 use geminga_proto::{KAFKA_APPLICATIONS_SINCE, reason::Reason};
 use geminga_runtime::watch;
@@ -156,6 +156,12 @@ pub(super) async fn confirm(kafka: &Kafka, key: &Key) -> Result<(), Failure> {
     Err(not_coordinator())
 }
 
+/// The topics that a group's stored members read, as they name them. It works at any broker.
+pub(super) async fn topics(core: &CoreHandle, key: &Key) -> Result<BTreeSet<String>, Refusal> {
+    let group = core.state_store().read(key).await?.state.and_then(|packed| unpack(&packed, 0));
+    Ok(group.map(|group| group.topics()).unwrap_or_default())
+}
+
 /// Loads this broker's groups at its start, whenever brokers change, and after one was dropped. So they are listed, and members that
 /// never return expire. Runs until it is dropped.
 pub(super) async fn load_all(kafka: &Arc<Kafka>) {
@@ -273,8 +279,7 @@ impl Task {
         let Some(packed) = state else {
             return self.install(Members::default(), None, version.fence);
         };
-        let plain = unpack(&packed);
-        let group = plain.and_then(|plain| Members::load(plain, kafka.groups.now_ms()).ok());
+        let group = unpack(&packed, kafka.groups.now_ms());
         if !kafka.groups.has_capacity(&self.key, group.as_ref().map_or(0, Members::bytes)) {
             return None;
         }
@@ -374,10 +379,11 @@ impl Task {
     }
 }
 
-fn unpack(packed: &[u8]) -> Option<Bytes> {
+/// None if the members were left out, or predate a restore.
+fn unpack(packed: &[u8], now_ms: u64) -> Option<Members> {
     let (decoder, mut plain) = (zstd::Decoder::with_buffer(packed).ok()?, vec![]);
     decoder.take(GROUP_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
-    Some(plain.into())
+    Members::load(plain.into(), now_ms).ok()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use geminga_core::{Refusal, Session, extension::CoreAccess};
+use geminga_core::{Call, CoreHandle, Refusal, Session, extension::CoreAccess};
 use geminga_metadata::Txn;
 use geminga_proto::{
     MIRRORS_SINCE,
@@ -26,8 +26,13 @@ use crate::{in_turns, spec};
 /// A Turn waits so long for transactions, and then says so.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
+/// Gives subscriptions to the groups that read these namespaces without one (SB4). Only their protocol knows them.
+pub type ReserveGroups =
+    for<'a> fn(&'a CoreHandle, &'a Session, &'a [NamespaceName]) -> Call<'a, ()>;
+
 struct Asked {
     access: Arc<CoreAccess>,
+    reserve_groups: ReserveGroups,
     caller: String,
     namespaces: Vec<NamespaceName>,
     names: Vec<String>,
@@ -36,6 +41,7 @@ struct Asked {
 #[boxed]
 pub(crate) async fn answer(
     access: Arc<CoreAccess>,
+    reserve_groups: ReserveGroups,
     session: Session,
     request: SourceRequest,
 ) -> Result<SourceReply, Refusal> {
@@ -49,7 +55,7 @@ pub(crate) async fn answer(
         ));
     }
     let names = namespaces.iter().map(ToString::to_string).collect();
-    let asked = Asked { access: Arc::clone(&access), caller, namespaces, names };
+    let asked = Asked { access: Arc::clone(&access), reserve_groups, caller, namespaces, names };
     let verb = request
         .verb
         .ok_or_else(|| Refusal::request("the request is unknown here: upgrade this cluster"))?;
@@ -198,7 +204,19 @@ impl Asked {
         self.access.change_pairings(&namespaces, &Txn::new(), &edit).await?;
         let what = if pair.ends { "a standby has left" } else { "a standby is paired" };
         tracing::info!(namespaces = ?self.names, peer = self.caller, "{what}");
-        Ok(())
+        if pair.ends {
+            return Ok(());
+        }
+        // A new standby copies nothing before it has this answer (SB4).
+        let session = self.access.mirror_session();
+        let reserved = (self.reserve_groups)(self.access.handle(), &session, &namespaces).await;
+        reserved.map_err(|refusal| Refusal {
+            message: format!(
+                "{}. The source is paired already: create the mirror again",
+                refusal.message
+            ),
+            ..refusal
+        })
     }
 
     /// The pairing after the request, unless that is outdated.

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use geminga_kafka_protocol::{
     Code,
     messages::{
         ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DeleteRecordsPartition,
         DeleteRecordsRequest, DeleteRecordsTopic, HeartbeatRequest, JoinGroupRequest,
-        ListGroupsRequest, OffsetFetchGroup, OffsetFetchRequest, Protocol, TopicIndexes,
+        JoinGroupResponse, ListGroupsRequest, OffsetFetchGroup, OffsetFetchRequest, Protocol,
+        SyncGroupRequest, TopicIndexes,
     },
 };
+use geminga_metadata::{Fault, keys};
 use geminga_proto::{
-    admin::v1::CreateSubscriptionRequest,
+    admin::v1::{CreateNamespaceRequest, CreateSubscriptionRequest},
     names::{NamespaceName, SubscriptionName},
     storage::v1::{Pairing, pairing::Term},
     v1::{SubscriptionSettings, SubscriptionStart, SubscriptionType},
@@ -19,11 +22,13 @@ use geminga_proto::{
 use geminga_runtime::clock::{Clock, SystemClock};
 
 use super::{
-    NAMESPACE, Regions, TOPIC, caught_up, force,
+    NAMESPACE, Regions, TOPIC, caught_up, creation, force, mirrors,
     mirrors::{OUTPUT, offsets, publish},
     owners::Side,
+    source_of,
 };
 use crate::{
+    access::ADMIN_TOKEN,
     harness::{Cluster, Pair, Settings, eventually},
     kafka::{Wire, front::front, listens},
     types,
@@ -68,31 +73,48 @@ fn has_peer(side: &Side) -> bool {
     pairing.is_some_and(|it| it.has_peer())
 }
 
-/// Gives the groups `classic` and `consumer` a member of that protocol, which reads [`TOPIC`]. Returns their next heartbeats.
-async fn join_both(wire: &mut Wire) -> (HeartbeatRequest, ConsumerGroupHeartbeatRequest) {
-    let metadata = [&[0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8], TOPIC.as_bytes()].concat().into();
-    let join = JoinGroupRequest {
-        group_id: "classic".into(),
+/// Joins a classic group and gets an assignment. Returns the next heartbeat; none if the join is refused.
+async fn join(wire: &mut Wire, group: &str, topics: &[&str]) -> Option<HeartbeatRequest> {
+    let mut metadata = vec![0, 0, 0, 0, 0, topics.len() as u8];
+    for topic in topics {
+        metadata.extend([&[0, topic.len() as u8], topic.as_bytes()].concat());
+    }
+    let (group_id, group_instance_id) = (group.to_owned(), Some("a".to_owned()));
+    let request = JoinGroupRequest {
+        group_id: group_id.clone(),
         session_timeout_ms: 600_000,
         rebalance_timeout_ms: 600_000,
-        group_instance_id: Some("a".into()),
+        group_instance_id: group_instance_id.clone(),
         protocol_type: "consumer".into(),
-        protocols: vec![Protocol { name: "range".into(), metadata }],
+        protocols: vec![Protocol { name: "range".into(), metadata: metadata.into() }],
         ..Default::default()
     };
-    let joined = wire.ask(join).await;
-    assert_eq!(joined.error_code, Code::NONE);
-    let classic = HeartbeatRequest {
-        group_id: "classic".into(),
-        generation_id: joined.generation_id,
-        member_id: joined.member_id,
-        group_instance_id: Some("a".into()),
+    let JoinGroupResponse { error_code, generation_id, member_id, .. } = wire.ask(request).await;
+    if error_code != Code::NONE {
+        return None;
+    }
+    let request = SyncGroupRequest {
+        group_id: group_id.clone(),
+        generation_id,
+        member_id: member_id.clone(),
+        group_instance_id: group_instance_id.clone(),
+        ..Default::default()
     };
+    assert_eq!(wire.ask(request).await.error_code, Code::NONE);
+    Some(HeartbeatRequest { group_id, generation_id, member_id, group_instance_id })
+}
+
+/// Gives the groups `classic` and `consumer` a member of that protocol, which reads the topic. Returns their next heartbeats.
+async fn join_both(
+    wire: &mut Wire,
+    topic: &str,
+) -> (HeartbeatRequest, ConsumerGroupHeartbeatRequest) {
+    let classic = join(wire, "classic", &[topic]).await.expect("joined");
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: "consumer".into(),
         member_id: "a".into(),
         rebalance_timeout_ms: 600_000,
-        subscribed_topic_names: Some(vec![TOPIC.into()]),
+        subscribed_topic_names: Some(vec![topic.into()]),
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
@@ -112,21 +134,9 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
         regions.east.client().await.topic(topic, 1).await;
     }
     let mut wire = Wire::to(regions.east.broker()).await;
-    let (classic, consumer) = join_both(&mut wire).await;
+    // These members are older than the mirror, and send no further request.
+    join_both(&mut wire, TOPIC).await;
     Box::pin(regions.pair()).await;
-    // These members are older than the mirror, so they do not ask for offsets again.
-    eventually("their heartbeats reserve subscriptions", async || {
-        let mut wire = Wire::to(regions.east.broker()).await;
-        wire.ask(classic.clone()).await;
-        wire.ask(consumer.clone()).await;
-        is_subscribed(&regions.east, "classic", TOPIC).await
-            && is_subscribed(&regions.east, "consumer", TOPIC).await
-    })
-    .await;
-    for group in ["classic", "consumer"] {
-        assert_eq!(wire.committed(group, TOPIC, 0).await, NO_OFFSET, "{group}");
-        assert!(!is_subscribed(&regions.east, group, OUTPUT).await, "{group}");
-    }
     assert_eq!(wire.committed("assigned", TOPIC, 0).await, NO_OFFSET);
     assert_eq!(stable_offset(&mut wire, "stable", TOPIC).await, NO_OFFSET);
     publish(&regions.east, 3).await;
@@ -144,6 +154,70 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
         };
         eventually("the offset is stored", is_stored).await;
     }
+}
+
+#[tokio::test]
+async fn pairing_reserves_for_the_members_at_every_broker_and_only_in_its_namespaces() {
+    let east = Pair::start(listens).await;
+    let west = Box::pin(Cluster::start_seeded(2, |_| {})).await;
+    let client = east.cluster.client().await;
+    let request = CreateNamespaceRequest { name: NAMESPACE.into(), auto_create_topics: None };
+    client.admin().create_namespace(request).await.expect("created");
+    for topic in [TOPIC, OUTPUT, types::TOPIC] {
+        client.topic(topic, 1).await;
+    }
+    // More groups than a page of the store has.
+    let groups: Vec<String> = (0..40).map(|n| format!("g{n}")).collect();
+    let join_at_coordinator = async |group: &String| {
+        let (mut joined, topics) = (0, [TOPIC, "t", "public/dr/missing"]);
+        for broker in [east.cluster.broker(), &east.other] {
+            joined +=
+                usize::from(join(&mut Wire::to(broker).await, group, &topics).await.is_some());
+        }
+        assert_eq!(joined, 1, "{group}");
+    };
+    join_all(groups.iter().map(join_at_coordinator)).await;
+    let request = creation(source_of(&east.cluster), ADMIN_TOKEN);
+    mirrors(&west).await.create_mirror(request).await.expect("created");
+    for group in &groups {
+        assert!(is_subscribed(&east.cluster, group, TOPIC).await, "{group}");
+        for topic in [OUTPUT, types::TOPIC] {
+            assert!(!is_subscribed(&east.cluster, group, topic).await, "{group} {topic}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_mirror_is_refused_until_the_reservations_are_stored() {
+    let regions = Regions::start_as(serves_the_namespace).await;
+    regions.east.client().await.topic(TOPIC, 1).await;
+    join(&mut Wire::to(regions.east.broker()).await, "g", &[TOPIC]).await.expect("joined");
+    regions.east.store.inject_below(keys::subscriptions(), Fault::Refused);
+    let request = creation(source_of(&regions.east), ADMIN_TOKEN);
+    let refusal = mirrors(&regions.west).await.create_mirror(request).await.expect_err("refused");
+    for words in ["subscription g of public/dr/t", "create the mirror again"] {
+        assert!(refusal.message().contains(words), "{refusal}");
+    }
+    Box::pin(regions.pair()).await;
+    eventually("it is copied", async || is_subscribed(&regions.west, "g", TOPIC).await).await;
+}
+
+#[tokio::test]
+async fn heartbeats_reserve_for_members_that_the_pairing_has_missed() {
+    let cluster = Cluster::start_with(listens).await;
+    let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
+    side.change(|it| it.peer_cluster_id.clear()).await;
+    eventually("it has no standby", async || !has_peer(&side)).await;
+    let (classic, consumer) = join_both(&mut wire, "t").await;
+    side.change(|it| it.peer_cluster_id = "west".into()).await;
+    eventually("they are reserved", async || {
+        let mut wire = Wire::to(cluster.broker()).await;
+        wire.ask(classic.clone()).await;
+        wire.ask(consumer.clone()).await;
+        is_subscribed(&cluster, "classic", types::TOPIC).await
+            && is_subscribed(&cluster, "consumer", types::TOPIC).await
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -220,7 +294,7 @@ fn are_given(offsets: &[(Code, i64)]) -> bool {
 async fn behind_a_front_only_groups_without_members_get_the_oldest_offset() {
     let pair = Pair::start(front).await;
     let side = Side::of(&pair.cluster, 16).await;
-    join_both(&mut Wire::to(pair.cluster.broker()).await).await;
+    join_both(&mut Wire::to(pair.cluster.broker()).await, TOPIC).await;
     side.change(promote_and_remove_the_mirror).await;
     let brokers = [pair.cluster.broker(), &pair.other];
     for broker in brokers {
@@ -254,24 +328,30 @@ async fn the_coordinator_gives_the_oldest_offsets_of_all_owners_and_the_others_r
 }
 
 #[tokio::test]
-async fn behind_a_front_a_monitor_reserves_nothing() {
+async fn behind_a_front_a_connection_that_lists_groups_reserves_only_what_members_read() {
     let pair = Pair::start(front).await;
     let side = Side::of(&pair.cluster, 1).await;
     for broker in [pair.cluster.broker(), &pair.other] {
         let has_standby = async || broker.access().cached_pairings().get(&side.names[0]).is_some();
         eventually("it has a standby", has_standby).await;
     }
-    for broker in [pair.cluster.broker(), &pair.other] {
-        let mut monitor = Wire::to(broker).await;
-        listed(&mut monitor).await;
-        assert_eq!(stable_offset(&mut monitor, "g", "t").await, NO_OFFSET);
+    for (broker, group) in [(pair.cluster.broker(), "first"), (&pair.other, "second")] {
+        let mut wire = Wire::to(broker).await;
+        listed(&mut wire).await;
+        for (group, topic) in [("g", "another"), (group, "t")] {
+            join(&mut wire, group, &[topic]).await.expect("joined");
+            assert_eq!(stable_offset(&mut wire, group, "t").await, NO_OFFSET);
+        }
+        assert_eq!(stable_offset(&mut wire, "empty", "t").await, NO_OFFSET);
     }
-    // Its subscription reaches the cache after any of `g`.
+    // Its subscription reaches the cache after any of the others.
     let mut wire = Wire::to(pair.cluster.broker()).await;
     assert_eq!(stable_offset(&mut wire, "marker", "t").await, NO_OFFSET);
-    let is_reserved = async || is_subscribed(&pair.cluster, "marker", types::TOPIC).await;
-    eventually("a consumer reserves", is_reserved).await;
-    assert!(!is_subscribed(&pair.cluster, "g", types::TOPIC).await);
+    let is_reserved = async |group| is_subscribed(&pair.cluster, group, types::TOPIC).await;
+    eventually("a consumer reserves", async || is_reserved("marker").await).await;
+    for (group, expected) in [("first", true), ("second", true), ("g", false), ("empty", false)] {
+        assert_eq!(is_reserved(group).await, expected, "{group}");
+    }
 }
 
 #[tokio::test]
