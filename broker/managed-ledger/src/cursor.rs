@@ -589,6 +589,11 @@ impl Cursor {
         self.group_began.map(Offset)
     }
 
+    /// For a group without a committed offset: the first offset that its members fetched, or else the cursor's position.
+    pub(crate) fn group_start(&self) -> Option<Offset> {
+        self.has_no_offset().then(|| Offset(self.group_began.unwrap_or(0).max(self.marks.next())))
+    }
+
     /// The highest fence of any commit; it never falls.
     pub(crate) fn commit_fence(&self) -> u64 {
         self.commit.as_ref().map_or(0, |commit| commit.fence)

@@ -22,14 +22,14 @@ pub enum ExternalRead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FetchStart {
     pub lowest: u64,
-    /// It asked for the end before its first fetch, and has read nothing below. Any other client may have read the earlier messages
-    /// at the segment's previous owner.
+    /// It asked for the end around the time of its join and before its first fetch, and has read nothing below. Any other client may have
+    /// read the earlier messages at the segment's previous owner, or before it was forgotten here.
     pub is_at_end: bool,
 }
 
 #[derive(Debug)]
 struct Reads {
-    first_end: Option<u64>,
+    first_end: Option<(u64, Instant)>,
     lowest: Option<u64>,
     seen_at: Instant,
 }
@@ -56,7 +56,9 @@ impl FetchStarts {
         let reads = all.entry(client).or_insert(Reads { first_end: None, lowest: None, seen_at });
         reads.seen_at = seen_at;
         match (read, reads.lowest) {
-            (ExternalRead::EndAt(end), None) => reads.first_end = reads.first_end.or(Some(end)),
+            (ExternalRead::EndAt(end), None) => {
+                reads.first_end = reads.first_end.or(Some((end, seen_at)))
+            }
             (ExternalRead::EndAt(_), Some(_)) => {}
             (ExternalRead::FetchFrom(offset), lowest) => {
                 reads.lowest = Some(lowest.map_or(offset, |lowest| lowest.min(offset)));
@@ -64,12 +66,15 @@ impl FetchStarts {
         }
     }
 
-    /// None if the client has not fetched lately.
-    pub(crate) fn of(&self, client: u32) -> Option<FetchStart> {
+    /// None if the client has not fetched lately. `age` is the time since it joined its group.
+    pub(crate) fn of(&self, client: u32, age: Option<Duration>) -> Option<FetchStart> {
         let all = self.0.lock();
         let reads = all.get(&client).filter(|reads| reads.is_recent())?;
         let lowest = reads.lowest?;
-        Some(FetchStart { lowest, is_at_end: reads.first_end.is_some_and(|end| end <= lowest) })
+        let is_at_end = reads.first_end.zip(age).is_some_and(|((end, asked_at), age)| {
+            end <= lowest && age.abs_diff(asked_at.elapsed()) < KEPT_FOR
+        });
+        Some(FetchStart { lowest, is_at_end })
     }
 }
 
@@ -80,13 +85,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_question_about_the_lag_is_no_start_and_a_silent_client_is_forgotten() {
         let starts = FetchStarts::default();
-        let note = |reads: [ExternalRead; 3]| {
-            reads.into_iter().for_each(|read| starts.note(1, read));
-            starts.of(1).map(|start| (start.lowest, start.is_at_end))
-        };
-        assert_eq!(note([FetchFrom(5), EndAt(5), FetchFrom(5)]), Some((5, false)));
+        let start = |age| starts.of(1, age).map(|start| (start.lowest, start.is_at_end));
+        let note = |reads: [ExternalRead; 3]| reads.map(|read| starts.note(1, read));
+        note([FetchFrom(5), EndAt(5), FetchFrom(5)]);
+        assert_eq!(start(Some(Duration::ZERO)), Some((5, false)));
         tokio::time::advance(KEPT_FOR).await;
-        assert_eq!(starts.of(1), None);
-        assert_eq!(note([EndAt(7), EndAt(9), FetchFrom(7)]), Some((7, true)));
+        assert_eq!(start(Some(KEPT_FOR)), None);
+        note([EndAt(7), EndAt(9), FetchFrom(7)]);
+        assert_eq!(start(Some(Duration::ZERO)), Some((7, true)), "a new member");
+        assert_eq!(start(Some(KEPT_FOR)), Some((7, false)), "the one that was forgotten");
+        assert_eq!(start(None), Some((7, false)));
+        for _ in 0..4 {
+            tokio::time::advance(KEPT_FOR / 2).await;
+            starts.note(1, FetchFrom(9));
+        }
+        assert_eq!(start(Some(KEPT_FOR * 2)), Some((7, true)), "the new member, later");
+        assert_eq!(start(Some(Duration::ZERO)), Some((7, false)), "another with its client id");
     }
 }

@@ -90,7 +90,8 @@ owner_calls! {
         OpenBarrier(OpenBarrier) => OpenBarrierReply { was_skipped: bool = stands }
         PullForKafka(PullForKafka) => LeasedPullReply { deliveries: Vec<Delivery> = leased, batches: Vec<Bytes> = kafka_batches }
         ReadCommit(ReadCommit) => ReadCommitReply {
-            commit: Option<Commit> = commit, mark_delete_next: u64 = mark_delete_next, commit_is_pending: bool = commit_is_pending
+            commit: Option<Commit> = commit, mark_delete_next: u64 = mark_delete_next, commit_is_pending: bool = commit_is_pending,
+            group_start: Option<u64> = group_start
         }
         Seek(SeekSegment) => SeekReply { mark_delete_next: u64 = mark_delete_next, split_epoch: u64 = split_epoch }
     }

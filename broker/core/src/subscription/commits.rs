@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{calls, coverage, reader};
 use crate::{
     catalog::{State, Subscription},
-    context::SharedContext,
+    context::{Context, SharedContext},
     dispatchers::{Command, CommitAsked, deleted},
     errors::Refusal,
     ownership::{Segment, open_cursor},
@@ -152,7 +152,24 @@ pub(crate) async fn read_commit_here(
     if let Some(commit) = &mut commit {
         skip_messages_for_others(ledger, id, commit);
     }
-    Ok(ReadCommitReply { commit, mark_delete_next, commit_is_pending })
+    let start = ledger.group_start(id).filter(|_| predates_switch(shared, segment, &subscription));
+    let group_start = start.map(|start| start.max(ledger.first_offset_with_view()).0);
+    Ok(ReadCommitReply { commit, mark_delete_next, commit_is_pending, group_start })
+}
+
+/// Whether a recent switch has made the subscription's consumers start again. Without an offset they might begin at the end (SB7).
+fn predates_switch(shared: &Context, segment: &Segment, subscription: &Subscription) -> bool {
+    let (catalog, role) = (&shared.catalog, segment.ledger().role());
+    catalog.pairings().get(segment.topic().namespace()).is_some_and(|pairing| {
+        let since_ms = pairing.writable_since_ms;
+        let age = Duration::from_millis(catalog.now_ms().saturating_sub(since_ms));
+        // A copied subscription has its time from the other cluster's clock.
+        let is_older =
+            subscription.created_at_ms <= since_ms || !catalog.is_in_own_range(subscription.id.0);
+        // The asking broker may have seen the switch before this one.
+        let is_behind = role.is_standby || pairing.phase < role.phase;
+        is_behind || (is_older && age < shared.config.kafka.expires)
+    })
 }
 
 /// Waits briefly for the outcomes of pending commits. Returns whether any is left.

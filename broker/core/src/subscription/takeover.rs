@@ -1,7 +1,7 @@
 //! A native consumer takes over from a group that has no offset on a segment. It begins where the group's members began to read. If that
 //! is not known, it begins at the cursor, which has skipped nothing (C7).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use geminga_managed_ledger::Settlement;
 use geminga_proto::{
@@ -30,7 +30,8 @@ pub(crate) async fn note_group_start(shared: &Context, segment: &Segment, asked:
     if shared.feature_level.get() < GROUP_START_SINCE || !ledger.has_no_offset(id) {
         return;
     }
-    let Some(start) = asked.client.and_then(|client| segment.fetch_starts().of(client)) else {
+    let age = asked.member_age_ms.map(Duration::from_millis);
+    let Some(start) = asked.client.and_then(|client| segment.fetch_starts().of(client, age)) else {
         return;
     };
     let recorded = ledger.group_began(id);

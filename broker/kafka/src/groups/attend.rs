@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use geminga_kafka_protocol::Code;
+use geminga_kafka_protocol::{Code, group::Subscriber};
 use geminga_proto::{
     admin::v1::{KafkaGroup, KafkaMember},
     ids::{SegmentId, SubscriptionId},
@@ -20,7 +20,7 @@ use crate::{
     client::{full_name, reader_hash},
     failure::Failure,
 };
-use geminga_core::{CoreHandle, Presence, Subscription, Topic};
+use geminga_core::{CoreHandle, ExternalClient, Presence, Subscription, Topic};
 
 const AGAIN_AFTER_MS: u64 = 5_000;
 const VALID_MS: u32 = 20_000;
@@ -30,8 +30,8 @@ const MEMBERS_SHOWN_MAX: usize = 1_000;
 /// The last report that was sent to a group's segments.
 #[derive(Default)]
 pub(super) struct Attended {
-    /// Each with its [`reader_hash`], if the segment is assigned.
-    members: BTreeMap<(SegmentId, SubscriptionId), (String, Option<u32>)>,
+    /// Each with its client, if the segment is assigned.
+    members: BTreeMap<(SegmentId, SubscriptionId), (String, Option<ExternalClient>)>,
     revision: u64,
     next_ms: u64,
 }
@@ -65,15 +65,14 @@ fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>
     }
     let (listed, mut subscribers) = (group.listed(""), group.subscribers(topic));
     // If the list is truncated, idle members are dropped first.
-    subscribers.sort_by_key(|(id, ..)| !segments.contains_key(id));
-    let members =
-        subscribers.iter().take(MEMBERS_SHOWN_MAX).map(|(id, instance, client)| KafkaMember {
-            id: cut(id),
-            instance_id: cut(instance.unwrap_or_default()),
-            client_id: client.id.clone(),
-            host: client.host.trim_start_matches('/').to_owned(),
-            segments: segments.remove(id).unwrap_or_default(),
-        });
+    subscribers.sort_by_key(|member| !segments.contains_key(member.id));
+    let members = subscribers.iter().take(MEMBERS_SHOWN_MAX).map(|member| KafkaMember {
+        id: cut(member.id),
+        instance_id: cut(member.instance.unwrap_or_default()),
+        client_id: member.client.id.clone(),
+        host: member.client.host.trim_start_matches('/').to_owned(),
+        segments: segments.remove(member.id).unwrap_or_default(),
+    });
     KafkaGroup {
         state: listed.group_state,
         protocol: listed.group_type,
@@ -84,10 +83,13 @@ fn shown(group: &Members, topic: &str, readers: &BTreeMap<(String, i32), String>
     }
 }
 
-/// The [`reader_hash`] of a topic's subscribers, by member id.
-fn reader_hashes(group: &Members, topic: &str) -> BTreeMap<String, u32> {
-    let subscribers = group.subscribers(topic).into_iter();
-    subscribers.map(|(id, _, client)| (id.to_owned(), reader_hash(client))).collect()
+/// The clients of a topic's subscribers, by member id.
+fn clients(group: &Members, topic: &str, now_ms: u64) -> BTreeMap<String, ExternalClient> {
+    let client = |member: Subscriber<'_>| {
+        let age_ms = member.joined_ms.map(|joined_ms| now_ms.saturating_sub(joined_ms));
+        (member.id.to_owned(), ExternalClient { hash: reader_hash(member.client), age_ms })
+    };
+    group.subscribers(topic).into_iter().map(client).collect()
 }
 
 /// Reports the current readers to the segments, including segments that no longer have a reader.
@@ -103,11 +105,12 @@ pub(super) async fn tell(kafka: Arc<Kafka>, key: Key, mut attended: OwnedMutexGu
     let (mut members, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for named in topics.iter() {
         let Some((topic, subscription)) = seen(core, &key, named, &name) else { continue };
-        let hashes = kafka.groups.look(&key, |entry| reader_hashes(&entry.group, named));
-        let hashes = hashes.unwrap_or_default();
+        let now_ms = kafka.groups.now_ms();
+        let clients = kafka.groups.look(&key, |entry| clients(&entry.group, named, now_ms));
+        let clients = clients.unwrap_or_default();
         for id in topic.segment_ids() {
             let member = readers.get(&(named.clone(), id.segment.cast_signed())).unwrap_or(&key.1);
-            members.insert((id, subscription.id), (cut(member), hashes.get(member).copied()));
+            members.insert((id, subscription.id), (cut(member), clients.get(member).copied()));
         }
         let group = kafka.groups.look(&key, |entry| shown(&entry.group, named, &readers));
         groups.extend(group.map(|group| (SegmentId { topic: topic.id, segment: 0 }, group)));

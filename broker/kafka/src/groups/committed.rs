@@ -155,7 +155,7 @@ async fn of_group(
         let mut partitions: Vec<_> = indexes
             .into_iter()
             .zip(offsets)
-            .filter(|(_, offset)| !lists_all || *offset != StableOffset::Stable(None))
+            .filter(|(_, offset)| !lists_all || !offset.is_missing())
             .map(|(index, offset)| of_partition(client, index, offset, error_code))
             .collect();
         if gets_oldest && let Ok(Some((topic, _))) = &found {
@@ -175,15 +175,16 @@ fn of_partition(
     offset: StableOffset,
     error_code: Code,
 ) -> CommittedPartition {
+    let at = |offset| Commit { offset, leader_epoch: -1, ..Commit::default() };
     let (commit, error_code) = match offset {
         StableOffset::Stable(commit) => (commit, error_code),
+        StableOffset::Unstored(start) => (Some(at(start.cast_signed())), error_code),
         StableOffset::Pending => {
             let words = "an open transaction has committed an offset of the partition";
             (None, client.tell(Failure::new(Code::UNSTABLE_OFFSET_COMMIT, words)).0)
         }
     };
-    let Commit { offset, metadata, leader_epoch, .. } =
-        commit.unwrap_or(Commit { offset: -1, leader_epoch: -1, ..Commit::default() });
+    let Commit { offset, metadata, leader_epoch, .. } = commit.unwrap_or(at(-1));
     CommittedPartition {
         partition_index,
         committed_offset: offset,

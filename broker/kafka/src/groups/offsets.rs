@@ -385,7 +385,7 @@ impl Coordinated<'_> {
             .map(|id| CursorOf { topic: &topic, subscription: &subscription, segment: id.segment })
             .partition(|of| gone.iter().any(|id| id.segment == of.segment));
         let others = session.committed_offsets(&others, None).await;
-        if others.iter().all(|other| matches!(other, Ok(StableOffset::Stable(None)))) {
+        if others.iter().all(|other| other.as_ref().is_ok_and(StableOffset::is_missing)) {
             return self.delete_subscription(&topic).await;
         }
         let ((), fence) = client.kafka.groups.with_fence(&self.key, 0, |_, _| ())?;

@@ -266,6 +266,13 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription)?.group_began()
     }
 
+    /// [`Self::group_began`], or else the cursor's position. None if the group has committed or deleted an offset in this cluster.
+    #[must_use]
+    pub fn group_start(&self, subscription: SubscriptionId) -> Option<Offset> {
+        let cursors = self.shared.cursors.lock();
+        cursors.get(&subscription).filter(|one| one.commit_fence() == 0)?.group_start()
+    }
+
     /// Whether an external consumer created the subscription and has no offset on this segment, and nothing else has positioned the
     /// cursor.
     #[must_use]

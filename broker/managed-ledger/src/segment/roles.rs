@@ -136,8 +136,7 @@ impl ManagedLedger {
     pub(crate) async fn cross_cuts(&self, id: SubscriptionId) -> Result<(), SettleError> {
         let start = self.shared.cursors.lock().get(&id).and_then(|cursor| {
             let cut = list::cuts(self.role()).last()?;
-            let began = cursor.group_began().unwrap_or(Offset(0)).max(cursor.mark_delete_next());
-            (cursor.has_no_offset() && is_unsettled(cut, cursor)).then_some(began)
+            cursor.group_start().filter(|_| is_unsettled(cut, cursor))
         });
         if let Some(start) = start.filter(|_| !self.role().is_standby) {
             self.settle(id, Settlement::Reset(start)).await?;

@@ -133,7 +133,13 @@ pub(crate) async fn begin(mirror: &Mirror) -> Result<String, Refusal> {
     if let Some(problem) = report.problems.iter().find(|problem| problem.blocking) {
         return Err(not_ready(in_words(problem)));
     }
-    let theirs = mirror.tell(Verb::Pair(Pair { hold_ms, ends: false })).await?;
+    let time = mirror.access.config().limits.unary_deadline * 2 / 3;
+    let told = timeout(time, mirror.tell(Verb::Pair(Pair { hold_ms, ends: false }))).await;
+    let theirs = told.map_err(|_| {
+        not_ready(format!(
+            "the source did not finish the pairing within {time:.0?}, as happens with many Kafka groups: create the mirror again to continue it"
+        ))
+    })??;
     let edit = |pairing: &mut Pairing| {
         if !pairing.has_peer() {
             pairing.peer_cluster_id.clone_from(&theirs.cluster_id);

@@ -108,7 +108,7 @@ pub(crate) fn check_free(
         "" => Ok(()),
         peer if peer == cluster_id => check_names(pairing, names),
         peer => Err(not_ready(format!(
-            "the source has the standby {peer}: delete that mirror there, or at the source if that cluster is gone"
+            "the source has the standby {peer}: delete that mirror there. If that cluster is gone or has no mirror, delete the source's mirror, after creating it if it is missing"
         ))),
     }
 }

@@ -21,13 +21,13 @@ use crate::harness::{Cluster, eventually};
 const TOPIC: &str = "public/default/t";
 
 /// A classic member of the group `g`.
-struct Member {
+pub(crate) struct Member {
     id: String,
     generation: i32,
 }
 
 /// The join of a static member, which needs no second request to get its id.
-pub(super) fn joining(instance: &str, member_id: &str, user_data: &[u8]) -> JoinGroupRequest {
+pub(crate) fn joining(instance: &str, member_id: &str, user_data: &[u8]) -> JoinGroupRequest {
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, 1, b't'], user_data].concat().into();
     JoinGroupRequest {
         group_id: "g".into(),
@@ -43,7 +43,7 @@ pub(super) fn joining(instance: &str, member_id: &str, user_data: &[u8]) -> Join
 
 impl Wire {
     /// Joins as the only member, and assigns itself partition 0 of `t`.
-    async fn lead(&mut self, request: JoinGroupRequest) -> Member {
+    pub(crate) async fn lead(&mut self, request: JoinGroupRequest) -> Member {
         let JoinGroupResponse { error_code, member_id, generation_id, .. } =
             self.ask(request).await;
         assert_eq!(error_code, Code::NONE);
@@ -59,6 +59,14 @@ impl Wire {
         Member { id: member_id, generation: generation_id }
     }
 
+    /// Asks for the end of partition 0 of `t`.
+    pub(crate) async fn end(&mut self) -> i64 {
+        let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
+        let answer = self.ask(ListOffsetsRequest { topics, ..Default::default() }).await;
+        answer.topics[0].partitions[0].offset
+    }
+
     async fn beat(&mut self, member: &Member) -> Code {
         let request = HeartbeatRequest {
             group_id: "g".into(),
@@ -70,7 +78,17 @@ impl Wire {
     }
 
     async fn commit_as(&mut self, member: &Member, committed_offset: i64) -> Code {
-        let partitions = vec![CommitPartition { committed_offset, ..Default::default() }];
+        self.commit_on(0, member, committed_offset).await
+    }
+
+    async fn commit_on(
+        &mut self,
+        partition_index: i32,
+        member: &Member,
+        committed_offset: i64,
+    ) -> Code {
+        let partitions =
+            vec![CommitPartition { partition_index, committed_offset, ..Default::default() }];
         let request = OffsetCommitRequest {
             group_id: "g".into(),
             generation_id_or_member_epoch: member.generation,
@@ -171,28 +189,34 @@ async fn a_native_consumer_begins_where_the_members_began_on_a_partition_without
         wire.produce("t", 0, plain(&["a", "b", "c"])).await;
         let member = wire.lead(joining("a", "", &[])).await;
         if asks_for_end {
-            let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
-            let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
-            wire.ask(ListOffsetsRequest { topics, ..Default::default() }).await;
+            wire.end().await;
         }
         for offset in fetches {
             assert_eq!(wire.fetch("t", 0, *offset).await.error_code, Code::NONE);
         }
         wire.produce("t", 0, plain(&["never committed"])).await;
-        let partitions = vec![CommitPartition { partition_index: 1, ..Default::default() }];
-        let commit = OffsetCommitRequest {
-            group_id: "g".into(),
-            generation_id_or_member_epoch: member.generation,
-            member_id: member.id.clone(),
-            topics: vec![CommitTopic { name: "t".into(), partitions }],
-            ..Default::default()
-        };
-        assert_eq!(wire.ask(commit).await.topics[0].partitions[0].error_code, Code::NONE);
+        assert_eq!(wire.commit_on(1, &member, 0).await, Code::NONE);
         wire.leave(&member).await;
         let mut wire = restart(&mut cluster).await;
         assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, -1));
         assert_eq!(native_start(&cluster).await, expected, "{asks_for_end}, {fetches:?}");
     }
+}
+
+#[tokio::test]
+async fn a_lag_check_after_a_restart_is_not_where_the_members_began() {
+    let mut cluster = Cluster::start_with(listens).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    wire.create("t", 2, &[]).await;
+    wire.produce("t", 0, plain(&["read", "but not committed"])).await;
+    let member = wire.lead(joining("a", "", &[])).await;
+    assert_eq!(wire.fetch("t", 0, 0).await.error_code, Code::NONE);
+    let mut wire = restart(&mut cluster).await;
+    assert_eq!(wire.end().await, 2);
+    assert_eq!(wire.fetch("t", 0, 2).await.error_code, Code::NONE);
+    assert_eq!(wire.commit_on(1, &member, 0).await, Code::NONE);
+    wire.leave(&member).await;
+    assert_eq!(native_start(&cluster).await, 0);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ pub(crate) mod configs;
 mod data;
 mod epochs;
 pub(crate) mod front;
-mod groups;
+pub(crate) mod groups;
 mod keys;
 mod late_requests;
 mod limits;

@@ -1,8 +1,9 @@
-//! A Kafka group that has not committed yet (SB4, SB8).
+//! A Kafka group that has not committed yet (SB4, SB7, SB8).
 
 use std::time::Duration;
 
 use futures::future::join_all;
+use geminga_core::{CursorOf, StableOffset};
 use geminga_kafka_protocol::{
     Code,
     messages::{
@@ -12,10 +13,10 @@ use geminga_kafka_protocol::{
         SyncGroupRequest, TopicIndexes,
     },
 };
-use geminga_metadata::{Fault, keys};
+use geminga_metadata::{Fault, Txn, keys};
 use geminga_proto::{
     admin::v1::{CreateNamespaceRequest, CreateSubscriptionRequest},
-    names::{NamespaceName, SubscriptionName},
+    names::{NamespaceName, SubscriptionName, TopicName},
     storage::v1::{Pairing, pairing::Term},
     v1::{SubscriptionSettings, SubscriptionStart, SubscriptionType},
 };
@@ -25,12 +26,12 @@ use super::{
     NAMESPACE, Regions, TOPIC, caught_up, creation, force, mirrors,
     mirrors::{OUTPUT, offsets, publish},
     owners::Side,
-    source_of,
+    source_of, switch,
 };
 use crate::{
     access::ADMIN_TOKEN,
     harness::{Cluster, Pair, Settings, eventually},
-    kafka::{Wire, front::front, listens},
+    kafka::{Wire, front::front, groups::joining, listens},
     types,
 };
 
@@ -154,6 +155,92 @@ async fn a_group_without_a_commit_skips_no_copied_message_after_a_forced_promoti
         };
         eventually("the offset is stored", is_stored).await;
     }
+}
+
+#[tokio::test]
+async fn a_group_without_a_commit_continues_where_it_began_after_a_switch() {
+    let regions = Regions::start_as(serves_the_namespace).await;
+    regions.east.client().await.topic(TOPIC, 1).await;
+    publish(&regions.east, 3).await;
+    Box::pin(regions.pair()).await;
+    let mut wire = Wire::to(regions.east.broker()).await;
+    for group in ["g", "assigned", "reset"] {
+        assert_eq!(wire.committed(group, "t", 0).await, NO_OFFSET);
+    }
+    eventually("it is reserved", async || is_subscribed(&regions.east, "g", TOPIC).await).await;
+    assert_eq!(wire.end().await, 3);
+    assert_eq!(wire.fetch("t", 0, 3).await.error_code, Code::NONE);
+    wire.lead(joining("a", "", &[])).await;
+    eventually("the owner knows its reader", async || {
+        let group = regions.east.subscription(TOPIC, "g").await.kafka_group;
+        group.is_some_and(|group| group.members.iter().any(|member| member.segments == [0]))
+    })
+    .await;
+    publish(&regions.east, 2).await;
+    assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
+    switch(&regions.west).await;
+
+    let committed =
+        async |group| Wire::to(regions.west.broker()).await.committed(group, "t", 0).await;
+    assert_eq!(committed("g").await, (Code::NONE, 3));
+    assert_eq!(committed("assigned").await, (Code::NONE, 0));
+    assert_eq!(committed("new").await, NO_OFFSET);
+    let mut wire = Wire::to(regions.west.broker()).await;
+    assert_eq!(offsets_of(&mut wire, "g", None).await, [], "for a lag monitor");
+    for (group, offset) in [("assigned", 4), ("reset", -1)] {
+        assert_eq!(wire.commit(group, "t", 0, offset).await, Code::NONE);
+        assert_eq!(committed(group).await, (Code::NONE, offset));
+    }
+
+    // First as if this cluster's clock were behind the other's, then after the retention of offsets.
+    let access = regions.west.broker().access();
+    let names = [NamespaceName::parse(NAMESPACE).expect("a name")];
+    for (days, expected) in [(1, (Code::NONE, 3)), (8, NO_OFFSET)] {
+        let since_ms = SystemClock.now().0 - days * 86_400_000;
+        let edit = |pairing: &mut Pairing| {
+            pairing.writable_since_ms = since_ms;
+            Ok(())
+        };
+        access.change_pairings(&names, &Txn::new(), &edit).await.expect("changed");
+        let cached = || access.cached_pairings().get(&names[0]).map(|it| it.writable_since_ms);
+        eventually("it is cached", async || cached() == Some(since_ms)).await;
+        assert_eq!(committed("g").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn an_owner_that_is_still_on_standby_tells_where_a_group_continues() {
+    let cluster = Cluster::start_with(listens).await;
+    let (side, mut wire) = (Side::of(&cluster, 1).await, Wire::to(cluster.broker()).await);
+    eventually("it has a standby", async || has_peer(&side)).await;
+    assert_eq!(wire.committed("g", "t", 0).await, NO_OFFSET);
+    side.stand_by().await;
+    let session = side.access.mirror_session();
+    let name = TopicName::parse(types::TOPIC).expect("a name");
+    let topic = session.stored_topic(&name).await.expect("found");
+    let name = SubscriptionName::parse("g").expect("a name");
+    let subscription =
+        session.stored_subscription(&topic, &name).await.expect("read").expect("reserved");
+    let cursor = CursorOf { topic: &topic, subscription: &subscription, segment: 0 };
+    let read = session.committed_offsets(&[cursor], None).await.remove(0);
+    assert_eq!(read.expect("read"), StableOffset::Unstored(0));
+}
+
+#[tokio::test]
+async fn a_pairing_that_takes_too_long_says_how_to_continue() {
+    let regions = Regions::start_as(|settings| {
+        serves_the_namespace(settings);
+        settings.broker.limits.unary_deadline = Duration::from_secs(6);
+    })
+    .await;
+    regions.east.client().await.topic(TOPIC, 1).await;
+    join(&mut Wire::to(regions.east.broker()).await, "g", &[TOPIC]).await.expect("joined");
+    regions.east.store.inject_below(keys::subscriptions(), Fault::Slow(Duration::from_secs(600)));
+    let request = creation(source_of(&regions.east), ADMIN_TOKEN);
+    let refusal = mirrors(&regions.west).await.create_mirror(request).await.expect_err("refused");
+    assert!(refusal.message().contains("create the mirror again to continue"), "{refusal}");
+    Box::pin(regions.pair()).await;
+    eventually("it is copied", async || is_subscribed(&regions.west, "g", TOPIC).await).await;
 }
 
 #[tokio::test]

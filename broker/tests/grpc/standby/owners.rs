@@ -63,7 +63,7 @@ impl Side {
     }
 
     /// Returns the phase.
-    async fn stand_by(&self) -> u64 {
+    pub(super) async fn stand_by(&self) -> u64 {
         let pairing = self.change(|it| it.is_standby = true).await;
         self.access.align_segments(&self.names[0]).await.expect("answered");
         pairing.phase

@@ -164,7 +164,12 @@ impl Catalog {
         (revision.map_or(0, |_| range_of(&self.cluster.id)), as_read(keys::paired(), revision))
     }
 
-    /// The same for a producer. It needs no condition: a standby takes no producer until long after its pairing.
+    /// Whether this cluster has made the id since its first pairing.
+    pub(crate) fn is_in_own_range(&self, id: u64) -> bool {
+        id - id % ID_RANGE == range_of(&self.cluster.id)
+    }
+
+    /// The lowest id of a new producer. It needs no condition: a standby takes no producer until long after its pairing.
     pub(crate) fn lowest_producer_id(&self) -> u64 {
         if self.pairings.is_empty() { 0 } else { range_of(&self.cluster.id) }
     }

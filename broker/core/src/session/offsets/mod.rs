@@ -71,8 +71,16 @@ pub struct Presence {
     pub valid_ms: u32,
     /// The consumer's group as the admin API shows it. Segment 0 keeps it.
     pub group: Option<KafkaGroup>,
-    /// The consumer as [`Session::note_external_read`] knows it.
-    pub client: Option<u32>,
+    pub client: Option<ExternalClient>,
+}
+
+/// The client of a [`Presence`].
+#[derive(Clone, Copy, Debug)]
+pub struct ExternalClient {
+    /// As [`Session::note_external_read`] knows it.
+    pub hash: u32,
+    /// The time since it joined its group, if that is known.
+    pub age_ms: Option<u64>,
 }
 
 /// The result of a commit.
@@ -92,8 +100,18 @@ pub enum StableOffset {
     /// None if the consumer has to choose its own start. A subscription that native consumers have used always has an offset: the
     /// position of its cursor. Other negative offsets come back as they were given: kafkajs commits -2 for "earliest".
     Stable(Option<Commit>),
+    /// The group has none, and a switch has interrupted its consumers: from this offset on they skip nothing (SB7).
+    Unstored(u64),
     /// A transaction that has not ended may still change the offset.
     Pending,
+}
+
+impl StableOffset {
+    /// Whether the group has committed no offset, and none is pending.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Stable(None) | Self::Unstored(_))
+    }
 }
 
 impl Refusal {
@@ -216,9 +234,16 @@ impl Session {
             self.authorized(Action::Describe, cursors.iter().map(|of| (*of, read_call(of, stamp))));
         let replies = relay::ask_all(&self.shared, calls, None).await;
         let offsets = replies.into_iter().zip(cursors).map(|(reply, of)| {
-            reply.map(|reply| match reply.commit_is_pending {
-                true => StableOffset::Pending,
-                false => StableOffset::Stable(offset_in(reply, of.subscription)),
+            reply.map(|reply| {
+                match (
+                    reply.commit_is_pending,
+                    reply.group_start,
+                    offset_in(reply, of.subscription),
+                ) {
+                    (true, ..) => StableOffset::Pending,
+                    (false, Some(start), None) => StableOffset::Unstored(start),
+                    (false, _, commit) => StableOffset::Stable(commit),
+                }
             })
         });
         offsets.collect()
@@ -257,8 +282,14 @@ impl CoreHandle {
     ) -> Option<bool> {
         let mut calls = Vec::with_capacity(readers.len());
         for (segment, subscription, Presence { consumer, valid_ms, group, client }) in readers {
-            let subscription = subscription.0;
-            let attend = Attend { subscription, member: consumer, for_ms: valid_ms, group, client };
+            let attend = Attend {
+                subscription: subscription.0,
+                member: consumer,
+                for_ms: valid_ms,
+                group,
+                client: client.map(|client| client.hash),
+                member_age_ms: client.and_then(|client| client.age_ms),
+            };
             calls.push(Ok((segment, attend)));
         }
         let replies = relay::ask_all(&self.shared, calls, Some(within)).await;

@@ -39,8 +39,15 @@ pub struct Client {
     pub host: String,
 }
 
-/// A member's id, its instance id, and its client.
-pub type Subscriber<'a> = (&'a str, Option<&'a str>, &'a Client);
+/// A member that subscribes to a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Subscriber<'a> {
+    pub id: &'a str,
+    pub instance: Option<&'a str>,
+    pub client: &'a Client,
+    /// None if it joined at another coordinator.
+    pub joined_ms: Option<u64>,
+}
 
 /// A topic that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]

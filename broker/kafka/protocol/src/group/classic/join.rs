@@ -141,6 +141,7 @@ impl<W> Classic<W> {
             joining: Some(waiter),
             syncing: None,
             is_new: true,
+            joined_ms: Some(shared.now_ms),
             expires_ms: shared.after(FIRST_JOIN_MS),
             sync_by_ms: None,
         };
@@ -182,7 +183,7 @@ impl<W> Classic<W> {
             return self.refuse_join(waiter, id, Code::UNKNOWN_MEMBER_ID);
         };
         let has_same_topics = old.terms.topics == terms.topics;
-        let mut member = Member { terms, ..old };
+        let mut member = Member { terms, joined_ms: Some(shared.now_ms), ..old };
         member.renew(shared);
         self.insert(id.clone(), member, shared);
         shared.change();

@@ -54,6 +54,7 @@ struct Member<W> {
     syncing: Option<W>,
     /// Its first join has no answer yet.
     is_new: bool,
+    joined_ms: Option<u64>,
     expires_ms: u64,
     /// Set from the answer to its join until it syncs.
     sync_by_ms: Option<u64>,

@@ -64,6 +64,7 @@ impl<W> Classic<W> {
                 joining: None,
                 syncing: None,
                 is_new: false,
+                joined_ms: None,
                 sync_by_ms: None,
             };
             group.insert(stored.id, member, shared);

@@ -53,7 +53,12 @@ impl<W> Classic<W> {
     pub(in crate::group) fn subscribers(&self, topic: &str) -> Vec<Subscriber<'_>> {
         let members = self.members.iter().filter(|(_, member)| member.terms.topics.contains(topic));
         members
-            .map(|(id, member)| (&**id, member.instance.as_deref(), &member.terms.client))
+            .map(|(id, member)| Subscriber {
+                id,
+                instance: member.instance.as_deref(),
+                client: &member.terms.client,
+                joined_ms: member.joined_ms,
+            })
             .collect()
     }
 

@@ -202,6 +202,7 @@ impl Consumers {
         let member = Member {
             instance,
             client: client.clone(),
+            joined_ms: Some(shared.now_ms),
             epoch: JOINING,
             ..earlier.unwrap_or_default()
         };

@@ -46,6 +46,7 @@ struct Member {
     instance: Option<String>,
     rack: Option<String>,
     client: Client,
+    joined_ms: Option<u64>,
     subscription: Subscription,
     /// The size of its strings.
     bytes: usize,

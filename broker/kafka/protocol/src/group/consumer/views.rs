@@ -50,7 +50,14 @@ impl Consumers {
         };
         let members =
             self.members.iter().filter(|(_, one)| one.subscription.topics.contains(&topic.id));
-        members.map(|(id, member)| (&**id, member.instance.as_deref(), &member.client)).collect()
+        members
+            .map(|(id, member)| Subscriber {
+                id,
+                instance: member.instance.as_deref(),
+                client: &member.client,
+                joined_ms: member.joined_ms,
+            })
+            .collect()
     }
 
     pub(in crate::group) fn readers(&self) -> BTreeMap<(String, i32), String> {
