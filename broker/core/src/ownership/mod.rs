@@ -101,6 +101,7 @@ pub(crate) use clients::PRODUCER_COUNTS_FOR;
 pub(crate) use cursors::{make as make_cursor, open as open_cursor};
 pub(crate) use cut_off::CutOff;
 pub use fetch_starts::ExternalRead;
+pub(crate) use fetch_starts::FetchStart;
 pub(crate) use find::{Found, unless_gone};
 pub(crate) use key_state::KeySearch;
 pub(crate) use memory::{CHARGE_BYTES, MemoryCharge, SegmentMemory};

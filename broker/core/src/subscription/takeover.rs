@@ -17,7 +17,7 @@ use crate::{
     context::{Context, SharedContext},
     dispatchers::Command,
     errors::Refusal,
-    ownership::Segment,
+    ownership::{FetchStart, Segment},
 };
 
 /// The feature level since which a cursor records where its group began.
@@ -35,7 +35,13 @@ pub(crate) async fn note_group_start(shared: &Context, segment: &Segment, asked:
         return;
     };
     let recorded = ledger.group_began(id);
-    let offset = Offset(if start.is_at_end || recorded.is_some() { start.lowest } else { 0 });
+    let offset = match start {
+        FetchStart::Known(lowest) => Offset(lowest),
+        FetchStart::AtMost(lowest) if recorded.is_some() || lowest <= ledger.first_offset().0 => {
+            Offset(lowest)
+        }
+        FetchStart::AtMost(_) => return,
+    };
     if recorded.is_none_or(|recorded| offset < recorded) {
         let _or_with_the_next_report = ledger.settle(id, Settlement::GroupBegan(offset)).await;
     }
