@@ -134,8 +134,8 @@ pub(crate) async fn begin(mirror: &Mirror) -> Result<String, Refusal> {
         return Err(not_ready(in_words(problem)));
     }
     let time = mirror.access.config().limits.unary_deadline * 2 / 3;
-    let told = timeout(time, mirror.tell(Verb::Pair(Pair { hold_ms, ends: false }))).await;
-    let theirs = told.map_err(|_| {
+    let answer = timeout(time, mirror.tell(Verb::Pair(Pair { hold_ms, ends: false }))).await;
+    let theirs = answer.map_err(|_| {
         not_ready(format!(
             "the source did not finish the pairing within {time:.0?}, as happens with many Kafka groups: create the mirror again to continue it"
         ))
