@@ -42,7 +42,12 @@ class Secured:
             return answer.status, answer.read().decode()
 
     def change(self, method: str, path: str, body: object = None, role: str = SUPERUSER) -> None:
+        deadline = time.monotonic() + TIMEOUT
         status, text = self.request(method, path, body, role)
+        # Apache Pulsar may answer the deletion of a namespace so.
+        while status == 500 and "Topic is temporarily unavailable" in text and time.monotonic() < deadline:
+            time.sleep(0.05)
+            status, text = self.request(method, path, body, role)
         assert status < 300, f"{method} {path}: {status} {text}"
 
     def get(self, path: str) -> Any:
