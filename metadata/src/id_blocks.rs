@@ -21,6 +21,12 @@ const BLOCK_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// The pause between two checks of [`IdBlocks::keep_ahead`].
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
+/// The first number of the id's range, whatever its generation.
+#[must_use]
+pub fn id_range_start(id: u64) -> u64 {
+    (id & COUNTER_MAX) / ID_RANGE * ID_RANGE
+}
+
 /// Hands out ids from blocks, one store transaction per block. Clones share the block.
 #[derive(Clone)]
 pub struct IdBlocks {

@@ -46,7 +46,7 @@ pub use etcd::{
     PREFIX_BYTES_MAX, Secret, api as etcd_api,
 };
 pub use faulty::{Fault, FaultPlan, FaultyStore};
-pub use id_blocks::{ID_RANGE, IdBlocks, NextId, next_id, next_id_from};
+pub use id_blocks::{ID_RANGE, IdBlocks, NextId, id_range_start, next_id, next_id_from};
 pub use lease::LeaseKeeper;
 pub use lease_status::{LeaseStatus, LeaseStatusSetter};
 pub use listings::{ListedAs, Listing, Listings};

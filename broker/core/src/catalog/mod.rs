@@ -201,6 +201,12 @@ impl Catalog {
         self.clock.now().0
     }
 
+    /// The time since a time in milliseconds since the Unix epoch; zero if that is still ahead.
+    #[must_use]
+    pub(crate) fn time_since(&self, at_ms: u64) -> Duration {
+        Duration::from_millis(self.now_ms().saturating_sub(at_ms))
+    }
+
     /// The number of bundles in the cluster.
     #[must_use]
     pub(crate) fn bundles(&self) -> u32 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use geminga_managed_ledger::{ManagedLedgers, salvage::Unlisted};
-use geminga_metadata::{Compare, ID_RANGE, Op, SharedStore, StoreError, Txn, keys};
+use geminga_metadata::{Compare, Op, SharedStore, StoreError, Txn, id_range_start, keys};
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     key_hash::equal_ranges,
@@ -69,7 +69,7 @@ async fn make_unless_replaced(
 ) -> Result<Option<String>, RestoreError> {
     let before = topic_named(store, name).await?;
     // The ids of two paired clusters do not show which topic has replaced the other, so both are kept (SB10).
-    let range = |id: TopicId| id.0 % (1 << 56) / ID_RANGE;
+    let range = |id: TopicId| id_range_start(id.0);
     if before
         .is_some_and(|before| range(before) != range(topic) && range(before).min(range(topic)) > 0)
         && let Ok(other) = TopicName::parse(&format!("{name}-{topic}"))
@@ -271,6 +271,7 @@ async fn forget_topic(store: &SharedStore, topic: TopicId) -> Result<(), StoreEr
 
 #[cfg(test)]
 mod tests {
+    use geminga_metadata::ID_RANGE;
     use geminga_proto::ids::LedgerId;
 
     use super::{super::tests::made, *};

@@ -162,13 +162,12 @@ fn predates_switch(shared: &Context, segment: &Segment, subscription: &Subscript
     let (catalog, role) = (&shared.catalog, segment.ledger().role());
     catalog.pairings().get(segment.topic().namespace()).is_some_and(|pairing| {
         let since_ms = pairing.writable_since_ms;
-        let age = Duration::from_millis(catalog.now_ms().saturating_sub(since_ms));
         // A copied subscription has its time from the other cluster's clock.
         let is_older =
             subscription.created_at_ms <= since_ms || !catalog.is_in_own_range(subscription.id.0);
         // The asking broker may have seen the switch before this one.
         let is_behind = role.is_standby || pairing.phase < role.phase;
-        is_behind || (is_older && age < shared.config.kafka.expires)
+        is_behind || (is_older && catalog.time_since(since_ms) < shared.config.kafka.expires)
     })
 }
 

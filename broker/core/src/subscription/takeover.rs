@@ -34,15 +34,10 @@ pub(crate) async fn note_group_start(shared: &Context, segment: &Segment, asked:
     let Some(start) = asked.client.and_then(|client| segment.fetch_starts().of(client, age)) else {
         return;
     };
-    let recorded = ledger.group_began(id);
-    let offset = match start {
-        FetchStart::Known(lowest) => Offset(lowest),
-        FetchStart::AtMost(lowest) if recorded.is_some() || lowest <= ledger.first_offset().0 => {
-            Offset(lowest)
-        }
-        FetchStart::AtMost(_) => return,
-    };
-    if recorded.is_none_or(|recorded| offset < recorded) {
+    let (FetchStart::Known(lowest) | FetchStart::AtMost(lowest)) = start;
+    let offset = Offset(lowest);
+    let is_known = matches!(start, FetchStart::Known(_)) || offset <= ledger.first_offset();
+    if ledger.group_began(id).map_or(is_known, |recorded| offset < recorded) {
         let _or_with_the_next_report = ledger.settle(id, Settlement::GroupBegan(offset)).await;
     }
 }

@@ -59,12 +59,13 @@ impl Wire {
         Member { id: member_id, generation: generation_id }
     }
 
-    /// Asks for the end of partition 0 of `t`.
-    pub(crate) async fn end(&mut self) -> i64 {
-        let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
+    /// The offset and the timestamp that ListOffsets gives on partition 0 of `t`. The time -1 asks for the end.
+    pub(crate) async fn offset_at(&mut self, timestamp: i64) -> (i64, i64) {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
         let answer = self.ask(ListOffsetsRequest { topics, ..Default::default() }).await;
-        answer.topics[0].partitions[0].offset
+        let found = &answer.topics[0].partitions[0];
+        (found.offset, found.timestamp)
     }
 
     async fn beat(&mut self, member: &Member) -> Code {
@@ -189,7 +190,7 @@ async fn a_native_consumer_begins_where_the_members_began_on_a_partition_without
         wire.produce("t", 0, plain(&["a", "b", "c"])).await;
         let member = wire.lead(joining("a", "", &[])).await;
         if asks_for_end {
-            wire.end().await;
+            wire.offset_at(-1).await;
         }
         for offset in fetches {
             assert_eq!(wire.fetch("t", 0, *offset).await.error_code, Code::NONE);
@@ -212,7 +213,7 @@ async fn a_lag_check_after_a_restart_is_not_where_the_members_began() {
     let member = wire.lead(joining("a", "", &[])).await;
     assert_eq!(wire.fetch("t", 0, 0).await.error_code, Code::NONE);
     let mut wire = restart(&mut cluster).await;
-    assert_eq!(wire.end().await, 2);
+    assert_eq!(wire.offset_at(-1).await.0, 2);
     assert_eq!(wire.fetch("t", 0, 2).await.error_code, Code::NONE);
     assert_eq!(wire.commit_on(1, &member, 0).await, Code::NONE);
     wire.leave(&member).await;

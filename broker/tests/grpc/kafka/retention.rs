@@ -30,14 +30,6 @@ async fn next_offset(consumer: &mut Consumer) -> u64 {
     }
 }
 
-async fn offset_at(wire: &mut Wire, timestamp: i64) -> (i64, i64) {
-    let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
-    let answer = wire.ask(ListOffsetsRequest { topics, ..Default::default() }).await;
-    let found = &answer.topics[0].partitions[0];
-    (found.offset, found.timestamp)
-}
-
 #[tokio::test]
 async fn deleted_records_are_gone_for_every_protocol_with_the_answer_and_after_a_crash() {
     let (mut cluster, mut wire) = with_history().await;
@@ -72,7 +64,7 @@ async fn deleted_records_are_gone_for_every_protocol_with_the_answer_and_after_a
         assert_eq!(client.consumer(TOPIC, subscription).await.delivery().await, [3]);
         let mut wire = Wire::to(cluster.broker()).await;
         assert_eq!(wire.fetch("t", 0, 1).await.error_code, Code::OFFSET_OUT_OF_RANGE);
-        assert_eq!(offset_at(&mut wire, 0).await, (3, 1_003));
+        assert_eq!(wire.offset_at(0).await, (3, 1_003));
         let cursors = async || cluster.subscription(TOPIC, "g").await.cursors;
         eventually("the cursor follows", async || cursors().await[0].mark_delete_next == 3).await;
         assert_eq!(wire.committed("g", "t", 0).await, (Code::NONE, 1));

@@ -168,7 +168,7 @@ async fn a_group_without_a_commit_continues_where_it_began_after_a_switch() {
         assert_eq!(wire.committed(group, "t", 0).await, NO_OFFSET);
     }
     eventually("it is reserved", async || is_subscribed(&regions.east, "g", TOPIC).await).await;
-    assert_eq!(wire.end().await, 3);
+    assert_eq!(wire.offset_at(-1).await.0, 3);
     assert_eq!(wire.fetch("t", 0, 3).await.error_code, Code::NONE);
     wire.lead(joining("a", "", &[])).await;
     eventually("the owner knows its reader", async || {

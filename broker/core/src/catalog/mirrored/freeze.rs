@@ -5,7 +5,7 @@
 
 use geminga_managed_ledger::ManagedLedgers;
 use geminga_metadata::{
-    Compare, ID_RANGE, Key, KeyValue, Op, Revision, Txn,
+    Compare, ID_RANGE, Key, KeyValue, Op, Revision, Txn, id_range_start,
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
@@ -166,7 +166,7 @@ impl Catalog {
 
     /// Whether this cluster has made the id since its first pairing.
     pub(crate) fn is_in_own_range(&self, id: u64) -> bool {
-        id - id % ID_RANGE == range_of(&self.cluster.id)
+        id_range_start(id) == range_of(&self.cluster.id)
     }
 
     /// The lowest id of a new producer. It needs no condition: a standby takes no producer until long after its pairing.

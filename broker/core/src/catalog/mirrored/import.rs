@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use geminga_managed_ledger::ManagedLedgers;
-use geminga_metadata::{Compare, ID_RANGE, Key, Op, TXN_BYTES_MAX, TXN_OPS_MAX, Txn, keys};
+use geminga_metadata::{Compare, Key, Op, TXN_BYTES_MAX, TXN_OPS_MAX, Txn, id_range_start, keys};
 use geminga_proto::{
     ids::{SegmentId, TopicId},
     names::{NamespaceName, TenantName, TopicName},
@@ -279,7 +279,7 @@ impl Catalog {
             new.push(keys::topic(*id));
             for (key, (value, _)) in source.subscriptions.get(id).into_iter().flatten() {
                 let id = SubscriptionValue::decode_bytes(key, value)?.id;
-                if id % (1 << 56) < ID_RANGE {
+                if id_range_start(id) == 0 {
                     unranged.insert(id, key.clone());
                 }
             }

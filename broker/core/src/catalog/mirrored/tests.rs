@@ -4,7 +4,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use geminga_metadata::{Compare, ID_RANGE, Op, Txn, keys};
+use geminga_metadata::{Compare, Op, Txn, id_range_start, keys};
 use geminga_proto::{
     ids::{Offset, SegmentId},
     internal::v1::{CatalogRequest, catalog_page::Item},
@@ -260,15 +260,23 @@ async fn paired_clusters_take_ids_from_their_own_ranges_and_an_older_clash_is_re
     let (old, own) = (create(&east, "a/b/t", 1).await, create(&west, "a/own/t", 1).await);
     pair(&east, "west", false).await.expect("paired");
     pair(&west, "east", true).await.expect("paired");
-    let range = |id: u64| id % (1 << 56) / ID_RANGE;
-    let of_east = range(subscribe(&east, &old, "s").await.expect("created").id.0);
-    let of_west = range(create(&west, "a/own/new", 1).await.id.0);
+    let of_east = id_range_start(subscribe(&east, &old, "s").await.expect("created").id.0);
+    let of_west = id_range_start(create(&west, "a/own/new", 1).await.id.0);
     assert!(of_east != of_west && of_east > 0 && of_west > 0);
     let refusal = copy(&east, &west, &[]).await.expect_err("refused");
     assert!(refusal.fact("diverged").is_some() && refusal.message.contains("a/own/t"), "{refusal}");
     west.mark_topic_deleting(&own).await.expect("marked");
     west.remove_topic(&own).await.expect("removed");
     copy(&east, &west, &[]).await.expect("the id may come back");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_knows_its_own_subscriptions() {
+    let (east, west) = regions().await;
+    assert!(east.cluster.generation > 0);
+    let topic = create(&east, "a/b/t", 1).await;
+    let id = subscribe(&east, &topic, "s").await.expect("created").id.0;
+    assert_eq!((east.is_in_own_range(id), west.is_in_own_range(id)), (true, false));
 }
 
 #[tokio::test(start_paused = true)]

@@ -93,9 +93,9 @@ async fn delete(
 ) -> Result<(), Refusal> {
     let Some(topic) = shared.catalog.topic_by_id(subscription.topic).await? else { return Ok(()) };
     // No group can use a standby, so its idle time counts from the end of that (SB1).
-    let (now_ms, expires) = (shared.catalog.now_ms(), shared.config.kafka.expires);
     let was_standby = shared.catalog.pairings().get(topic.name.namespace()).is_some_and(|it| {
-        it.is_standby || now_ms.saturating_sub(it.writable_since_ms) <= expires.as_millis() as u64
+        it.is_standby
+            || shared.catalog.time_since(it.writable_since_ms) <= shared.config.kafka.expires
     });
     let is_mirrored = was_standby || topic.standby.is_some() || subscription.flags.is_held;
     if !is_mirrored && shared.catalog.mark_deleting_if_unchanged(subscription).await? {
