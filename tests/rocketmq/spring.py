@@ -87,6 +87,7 @@ class Sender(Instance):
 
 
 Kind = TypeVar("Kind", bound=Instance)
+Start = Callable[[Driver, str, Json], Kind]
 
 
 @dataclass(frozen=True)
@@ -104,7 +105,7 @@ class SpringTest(Test):
     def consumer(self, bean: str = "Concurrent", **settings: Any) -> Instance:
         return self.instance(Instance, bean, **settings)
 
-    def instance(self, kind: type[Kind], bean: str, *, key: str = "", secret: str = "", namespace: str = "", **changed: object) -> Kind:
+    def instance(self, kind: Start[Kind], bean: str, *, key: str = "", secret: str = "", namespace: str = "", **changed: object) -> Kind:
         # Without a name server the client would ask a host on the internet for one.
         assert self.server.name_server.startswith("127.0.0.1:"), self.server
         self.application.given.update({self.server.name_server, self.server.broker or self.server.name_server})

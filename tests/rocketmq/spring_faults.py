@@ -51,8 +51,9 @@ class Handover:
 class Member(Instance):
     """Takes a moment for each message, so that two holders of a queue would overlap."""
 
-    def __init__(self, driver: Driver, kind: str, settings: Json) -> None:
+    def __init__(self, members: list["Member"], driver: Driver, kind: str, settings: Json) -> None:
         self.finished: dict[int, float] = {}
+        members.append(self)  # an application that fails to start may have consumed and committed by then
         super().__init__(driver, kind, settings)
 
     def _called(self, message: Message) -> None:
@@ -81,14 +82,20 @@ class Flow:
         test.cleanup.callback(self.ended.set)
         self.sending = threads.submit(self._send_until_the_end)
         eventually("each queue has a message", lambda: all(queue.end for queue in retried(self.sender.queues)))
-        self.orderly = [test.instance(Member, "Orderly") for _ in range(2)]
+        self.orderly: list[Member] = []
+        for _ in range(2):
+            self._add_orderly()
         # The only member of its group is replaced in each fault, so it asks for the group's offsets then.
-        self.resuming = [self._resume()]
-        self.filtered = test.instance(Member, "Sql", group=f"{test.name}-sql", filter="TAGS = 'ordered'")
+        self.resuming: list[Member] = []
+        self._resume()
+        self.filtered = test.instance(partial(Member, []), "Sql", group=f"{test.name}-sql", filter="TAGS = 'ordered'")
         test.consumer("OneRetry", group=f"{test.name}-failing", filter="poison").always("FAILURE")
 
-    def _resume(self) -> Member:
-        return self.test.instance(Member, "Concurrent", group=f"{self.test.name}-resuming")
+    def _add_orderly(self) -> None:
+        self.test.instance(partial(Member, self.orderly), "Orderly")
+
+    def _resume(self) -> None:
+        self.test.instance(partial(Member, self.resuming), "Concurrent", group=f"{self.test.name}-resuming")
 
     def _send_until_the_end(self) -> None:
         ways: list[Json] = [{"tag": "ordered", "how": "ordered", "key": str(queue)} for queue in range(QUEUES)]
@@ -110,11 +117,11 @@ class Flow:
 
     def step(self) -> None:
         """Ends when sends succeed, and both groups have got a message that was sent after the fault."""
-        began, receipts = time.time(), len(self.receipts)
+        began, receipts, leaving = time.time(), len(self.receipts), self.orderly[-1]
         self.resuming[-1].stop()
         # An application fails to start if its name server is silent, as a frozen broker behind the load balancer is.
-        self.resuming.append(retried(self._resume))
-        self.orderly.append(retried(lambda: self.test.instance(Member, "Orderly")))
+        retried(self._resume)
+        retried(self._add_orderly)
         eventually("sends succeed", lambda: self.sending.done() or len(self.receipts) >= receipts + 16, LATER)
         assert not self.sending.done(), self.sending.exception()
 
@@ -123,7 +130,7 @@ class Flow:
 
         eventually("the concurrent group goes on", partial(goes_on, self.resuming), LATER)
         eventually("the orderly group goes on", partial(goes_on, self.orderly), LATER)
-        self.orderly[-2].stop()  # the first one stays through all faults
+        leaving.stop()  # the first one stays through all faults
 
     def _gets(self, group: str, members: Sequence[Instance], *tags: str) -> list[Message]:
         """Every message with a receipt and one of these tags, and none with another tag."""
@@ -152,7 +159,8 @@ class Flow:
             self._verify_queue(queue, [message for message in orderly if message.queue == queue])
         letters = f"%DLQ%{self.test.name}-failing"
         self.sender.finds(letters)
-        self._gets(letters, [self.test.instance(Member, "Concurrent", topic=letters, group=f"{self.test.name}-inspect")], "poison")
+        inspecting = self.test.instance(partial(Member, []), "Concurrent", topic=letters, group=f"{self.test.name}-inspect")
+        self._gets(letters, [inspecting], "poison")
 
     def _verify_queue(self, queue: int, messages: list[Message]) -> None:
         """A new holder may repeat what the last one has not committed."""
