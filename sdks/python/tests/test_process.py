@@ -101,6 +101,28 @@ def test_a_signal_handler_that_would_wait_for_the_call_it_interrupts_gets_an_err
     assert run(source, server, topic) == "refused\n" * 3 + "0\n"
 
 
+@pytest.mark.parametrize("call", ["client.admin.list_topics", "transaction.commit", "transaction.abort"])
+def test_a_call_that_is_refused_in_a_signal_handler_starts_nothing(server: str, topic: str, call: str) -> None:
+    source = f"""
+        import faulthandler, signal, unittest.mock
+        faulthandler.dump_traceback_later(20, exit=True)
+        runtime = geminga._runtime.runtime
+        def handle(*_):
+            with unittest.mock.patch.object(runtime, "submit", wraps=runtime.submit) as submit:
+                try:
+                    {call}()
+                except RuntimeError:
+                    print("refused after", submit.call_count, "requests")
+        signal.signal(signal.SIGTERM, handle)
+        geminga._outbox.key_hash = lambda key: signal.raise_signal(signal.SIGTERM) or 0
+        with geminga.sync.Client(SERVER) as client, client.producer(TOPIC) as producer:
+            with client.transaction() as transaction:
+                producer.send("outer", key="key")
+                transaction.commit()
+    """
+    assert run(source, server, topic) == "refused after 0 requests\n"
+
+
 def test_an_exit_handler_may_close_a_producer(client: Client, server: str, topic: str) -> None:
     source = """
         import atexit

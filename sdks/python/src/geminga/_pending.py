@@ -54,6 +54,13 @@ def refuse_reentry() -> None:
         raise RuntimeError("a signal handler cannot wait for the SDK that it interrupts: it may only close")
 
 
+def refuse_deadlock() -> None:
+    """Raises where a wait would never end. Call it before the work starts, so that a refused call has no effect."""
+    if threading.current_thread().name == THREAD_NAME:
+        raise RuntimeError("a log handler or token function cannot wait for the SDK that calls it: use enqueue")
+    refuse_reentry()
+
+
 class Outcome:
     """Happens once. It costs no future and no lock until somebody waits."""
 
@@ -90,9 +97,7 @@ class Outcome:
     def block(self, timeout: float | None = None) -> bool:
         """Whether it happened in time."""
         if not self.finished:
-            if threading.current_thread().name == THREAD_NAME:
-                raise RuntimeError("a log handler or token function cannot wait for the SDK that calls it: use enqueue")
-            refuse_reentry()
+            refuse_deadlock()
             barrier = threading.Lock()
             barrier.acquire()
             wakers = self._register(barrier.release)

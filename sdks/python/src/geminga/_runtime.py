@@ -25,7 +25,7 @@ from typing import Any, Protocol, TypeVar
 from ._errors import Closed, Forked, Unsupported
 from ._exit import Unconfirmed, wait_or_report
 from ._grpc_threads import has_ended, poller_lives
-from ._pending import THREAD_NAME, Outcome, Pending, interrupts_a_lock
+from ._pending import THREAD_NAME, Outcome, Pending, interrupts_a_lock, refuse_deadlock
 
 T = TypeVar("T")
 log = logging.getLogger("geminga")
@@ -186,6 +186,11 @@ class Runtime:
 
     def block(self, work: Coroutine[Any, Any, T]) -> T:
         """From any other thread; Ctrl-C reaches the work."""
+        try:
+            refuse_deadlock()
+        except RuntimeError:
+            work.close()
+            raise
         job = self.submit(work)
         try:
             return job.result()

@@ -7,7 +7,7 @@ from types import TracebackType
 from .. import _transaction
 from .._message import Held
 from .._outbox import Blocked, Receipt
-from .._pending import Pending
+from .._pending import Pending, refuse_deadlock
 from .._records import Data, Headers
 from .._runtime import runtime
 from .._session import close_timeout
@@ -49,10 +49,12 @@ class Transaction(_Opened):
 
     def flush(self) -> None:
         """Waits until every send and ack so far is stored, without ending the transaction."""
+        refuse_deadlock()
         runtime.block(self._transaction.flush())
 
     def commit(self) -> None:
         """Waits for every send and ack, and commits, as `geminga.Transaction.commit`."""
+        refuse_deadlock()
         (ending := self._transaction.end()).block()
         self._transaction.check_committed(ending)
 
@@ -61,6 +63,7 @@ class Transaction(_Opened):
 
         If a message becomes a dead letter by this abort, that carries the first 256 bytes of `reason`.
         """
+        refuse_deadlock()
         self._transaction.reason = reason
         self._transaction.refuse_more()
         (ending := self._transaction.end()).block()
