@@ -213,6 +213,7 @@ def test_a_settle_of_a_pulled_message_without_an_answer_may_have_taken_effect(tm
         (message,) = client.pull("jobs", "work", wait=30)
         client._inner._session.open_timeout = 1
         server.process.send_signal(signal.SIGSTOP)
+        os.waitpid(server.process.pid, os.WUNTRACED)
         with pytest.raises(geminga.Indeterminate):
             message.reject()
 
