@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import signal
 import subprocess
 import sys
 import textwrap
@@ -31,6 +32,11 @@ class Server:
     address: str
     health: str
     process: "subprocess.Popen[bytes]"
+
+    def freeze(self) -> None:
+        """Returns when the server has stopped: it may still answer just after the signal."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.process.pid, os.WUNTRACED)
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import os
 import signal
 import socket
 import subprocess
@@ -13,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import TIMEOUT, eventually, executable, program, publish, run, standalone, stored
+from conftest import TIMEOUT, Server, eventually, executable, program, publish, run, standalone, stored
 
 import geminga
 from geminga.sync import Client
@@ -185,23 +184,22 @@ def test_a_killed_server_that_comes_back_costs_no_message_and_no_repeat(tmp_path
 
 
 def test_with_a_frozen_server_each_message_reports_whether_it_was_sent(tmp_path: Path) -> None:
-    async def main(address: str, pid: int) -> None:
-        async with geminga.Client(address) as client:
+    async def main(server: Server) -> None:
+        async with geminga.Client(server.address) as client:
             producer = await client.producer("orders", message_timeout=10, memory_bytes=1)
             await producer.send("stored")
-            os.kill(pid, signal.SIGSTOP)
-            os.waitpid(pid, os.WUNTRACED)
+            server.freeze()
             sent = await producer.enqueue("on its way")
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(producer.enqueue("withdrawn while it waits for space"), 0.05)
             assert not producer._outbox._blocked
             with pytest.raises(geminga.Indeterminate):
                 await sent
-            os.kill(pid, signal.SIGCONT)
+            server.process.send_signal(signal.SIGCONT)
             await producer.send("later")
 
     with standalone(tmp_path) as server:
-        asyncio.run(main(server.address, server.process.pid))
+        asyncio.run(main(server))
         with Client(server.address) as client:
             assert stored(client, "orders") == [b"stored", b"on its way", b"later"]
 
@@ -212,8 +210,7 @@ def test_a_settle_of_a_pulled_message_without_an_answer_may_have_taken_effect(tm
         client.admin.create_subscription("jobs", "work", start="earliest", settings=geminga.Settings("shared"))
         (message,) = client.pull("jobs", "work", wait=30)
         client._inner._session.open_timeout = 1
-        server.process.send_signal(signal.SIGSTOP)
-        os.waitpid(server.process.pid, os.WUNTRACED)
+        server.freeze()
         with pytest.raises(geminga.Indeterminate):
             message.reject()
 

@@ -49,7 +49,7 @@ class Transaction(_Opened):
 
     def flush(self) -> None:
         """Waits until every send and ack so far is stored, without ending the transaction."""
-        refuse_deadlock()
+        refuse_deadlock()  # the inner flush takes a lock before runtime.block can refuse
         runtime.block(self._transaction.flush())
 
     def commit(self) -> None:
