@@ -121,6 +121,14 @@ impl Refusal {
         self.fact(Self::TYPE_CHANGED).is_some()
     }
 
+    /// The fact by which a broker knows that another one has refused it, and not its client.
+    pub(crate) const BROKER_REFUSED: &str = "broker_refused";
+
+    /// The caller is not accepted as a broker of this cluster.
+    pub(crate) fn of_calling_broker(why: &str) -> Self {
+        Self::new(Reason::PermissionDenied, why).with(Self::BROKER_REFUSED, true)
+    }
+
     /// The fact of this name.
     #[must_use]
     pub fn fact(&self, name: &str) -> Option<&str> {

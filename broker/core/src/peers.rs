@@ -287,14 +287,16 @@ impl Peers {
             .max_decoding_message_size(KAFKA_ANSWER_BYTES_MAX))
     }
 
-    /// The refusal for a failed call. If the connection failed, the call may be repeated; after any other failure of the
-    /// transport its outcome is unknown.
+    /// The refusal for a failed call. If the connection failed or this broker was not accepted (O6), the call may be repeated; after
+    /// any other failure of the transport its outcome is unknown.
     pub(crate) fn failed(&self, address: &str, status: &Status) -> Refusal {
-        if let Some(refusal) = of_peer(status) {
-            return refusal;
-        }
+        let did_nothing = match of_peer(status) {
+            Some(refusal) if refusal.fact(Refusal::BROKER_REFUSED).is_some() => true,
+            Some(refusal) => return refusal,
+            None => never_connected(status),
+        };
         self.channels.write().open.retain(|(to, ..), _| to != address);
-        if never_connected(status) {
+        if did_nothing {
             return unreachable(address, status.message());
         }
         let message = format!("the owner at {address} did not answer: {}", status.message());

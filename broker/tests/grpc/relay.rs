@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::stream;
 use geminga_broker::config::MemoryAlarm;
+use geminga_metadata::{MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     CLUSTER_HEADER, CLUSTER_HEADER_SINCE,
     admin::v1::{
@@ -389,6 +390,52 @@ async fn a_request_that_is_meant_for_another_cluster_is_refused() {
     assert!(refusal.message().contains("another cluster"), "{refusal}");
     let stored = publish(&watched(&client).await.cluster).await.expect("stored").into_inner();
     assert_eq!(stored.receipt.expect("a receipt").base_offset, 0);
+}
+
+/// Checks that each kind of request for a segment of `broker-1` fails for this cause, and may be repeated.
+async fn assert_unreachable(pair: &Pair, cause: &str) {
+    let client = pair.cluster.client().await;
+    let topic = "public/default/both";
+    let segment = pair.segment_of_other(topic).await;
+    let producer = OpenPublish { topic: topic.into(), ..publish_on(segment, Route::Relay) };
+    let consumer = OpenConsume { topic: topic.into(), ..consume_on(segment, Route::Relay) };
+    let (topic, segment, batch) = (topic.to_owned(), Some(segment), Some(batch(0, 1, "x")));
+    let publish = PublishRequest { topic, segment, batch, ..PublishRequest::default() };
+    for status in [
+        client.open_producer(producer).await.err(),
+        client.open_consumer(consumer).await.err(),
+        client.publisher().publish(publish).await.err(),
+    ] {
+        let status = status.expect("refused");
+        assert_eq!(reason(&status), Reason::SegmentLoading, "{status}");
+        assert!(status.message().contains(cause), "{status}");
+    }
+}
+
+/// Brokers are in this state after a restore, until the last one has restarted.
+#[tokio::test]
+async fn an_owner_in_another_cluster_counts_as_unreachable() {
+    let foreign = Cluster::start_seeded(2, |_| {}).await;
+    let pair = Pair::start(|config| {
+        config.limits.load_deadline = Duration::from_secs(2);
+        if config.id == "broker-1" {
+            config.listeners[0].advertise = Some(foreign.broker().address().to_string());
+        }
+    })
+    .await;
+    assert_unreachable(&pair, "another cluster").await;
+}
+
+#[tokio::test]
+async fn an_owner_that_rejects_the_relay_s_signature_counts_as_unreachable() {
+    let cluster =
+        Cluster::start_with(|config| config.limits.load_deadline = Duration::from_secs(2)).await;
+    let change = Txn::new().then(Op::put(keys::relay_key(), "another key".as_bytes().to_vec()));
+    cluster.store.txn(change).await.expect("changed");
+    let (other, other_segments) = cluster.another_broker("broker-1", |_| {}).await;
+    let pair = Pair { cluster, other, other_segments };
+    pair.both_see_both().await;
+    assert_unreachable(&pair, "clocks").await;
 }
 
 #[tokio::test]

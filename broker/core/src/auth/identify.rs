@@ -18,6 +18,7 @@ use super::{
     Authorizer, BROKER_SIGNATURES_SINCE, Caller, Evidence, Pass,
     audit::Event,
     basic::{access_key, basic_credentials, signature},
+    calling_broker,
     pulsar_tokens::is_jwt,
     relayed,
     sasl::split_user,
@@ -29,11 +30,14 @@ pub(super) const NEWS_MAX: Duration = Duration::from_secs(1);
 /// The limit on groups without a grant that are relayed and stored, in case they get one later.
 const IDLE_GROUPS_MAX: usize = 32;
 const UNKNOWN_TOKEN: &str = "the token is not known: it was revoked, or belongs to another cluster";
+const OTHER_CLUSTER: &str = "the request has reached another cluster than the one it is meant for: check the brokers' grpc.advertise, or wait until they have restarted after a restore";
+const UNAUTHENTICATED_BROKER: &str =
+    "the calling broker is not authenticated: check the brokers' clocks and TLS settings";
 const NO_ALT_NAME: &str = "the client certificate has no DNS name or URI as a subject alternative name, and its common name is not used: issue it again with subjectAltName=DNS:NAME";
 
 impl Authorizer {
     /// # Errors
-    /// UNAUTHENTICATED; PERMISSION_DENIED for relay headers that are not from a broker of this cluster; BUSY while an issuer is
+    /// UNAUTHENTICATED; PERMISSION_DENIED for a broker's headers that are not from a broker of this cluster; BUSY while an issuer is
     /// unavailable.
     pub(crate) async fn identify(
         &self,
@@ -42,11 +46,16 @@ impl Authorizer {
         address: SocketAddr,
     ) -> Result<Pass, Refusal> {
         if self.relay_key.is_misdirected(headers) {
-            let words = "the request has reached another cluster than the one it is meant for: check the brokers' grpc.advertise";
-            return Err(Refusal::new(Reason::PermissionDenied, words));
+            return Err(Refusal::of_calling_broker(OTHER_CLUSTER));
         }
         let is_broker = *peer == Peer::Member(Member::Broker)
             || (!self.links.members_need_tls && self.relay_key.has_signed(headers));
+        let deny = |refusal| {
+            self.refuse(&Pass::anonymous(address), (Action::Serve, &Scope::Cluster), refusal, true)
+        };
+        if !is_broker && calling_broker(headers).is_some() && !self.has_unauthenticated_brokers() {
+            return Err(deny(Refusal::of_calling_broker(UNAUTHENTICATED_BROKER)));
+        }
         self.check_tls(peer, is_broker, address)?;
         if relayed::is_relayed(headers) {
             return match relayed::on_behalf(headers).filter(|_| is_broker) {
@@ -60,16 +69,8 @@ impl Authorizer {
                     Ok(relayed::marked(Pass::anonymous(address), headers))
                 }
                 None => {
-                    let refusal = Refusal::new(
-                        Reason::PermissionDenied,
-                        "only brokers of the cluster may relay",
-                    );
-                    Err(self.refuse(
-                        &Pass::anonymous(address),
-                        (Action::Serve, &Scope::Cluster),
-                        refusal,
-                        true,
-                    ))
+                    let why = "only brokers of the cluster may relay";
+                    Err(deny(Refusal::new(Reason::PermissionDenied, why)))
                 }
             };
         }
