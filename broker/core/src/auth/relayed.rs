@@ -50,7 +50,7 @@ impl RelayKey {
         broker: &str,
         clock: SharedClock,
     ) -> Result<Self, StoreError> {
-        // A cluster that was restored from a backup has the id and the key of the original, which may still be running.
+        // A restored cluster has the id of the original, which may still be running. After a restore in place it has its key too.
         let name =
             format!("{}.{:x}", cluster.id.escape_default(), u128::from_be_bytes(cluster.restore));
         let cluster = name.parse().expect("the text is printable ASCII");

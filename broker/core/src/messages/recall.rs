@@ -90,7 +90,7 @@ pub(crate) async fn recall(
     handle: &str,
 ) -> Result<String, Refusal> {
     let Some(handle) = RecallHandle::verify(handle, shared, topic) else {
-        let message = "the recall handle is invalid: use the one from the message's receipt";
+        let message = "the recall handle is invalid, or predates a restore from a backup: use the one from the message's receipt";
         return Err(Refusal::request(message));
     };
     let RecallHandle { segment, offset, due_ms, label } = handle;
