@@ -165,10 +165,6 @@ func (s *working) onBroken(err *Error, now instant) {
 		s.log.Warn("the topic cannot be read; retrying", "error", err)
 	}
 	switch {
-	case resumes && err.Reason == ReasonInvalidHandle:
-		for _, source := range s.sources {
-			source.settles.disown()
-		}
 	case err.Retry == RetryNever:
 		s.end(err)
 	case s.ready != nil && err.Reason == ReasonConsumerExists && s.retryAt > s.startedAt.add(existingConsumerWait):

@@ -243,6 +243,28 @@ async fn a_job_that_is_lost_with_its_worker_comes_alone_although_no_start_was_re
 }
 
 #[tokio::test]
+async fn a_held_job_whose_handle_the_owner_does_not_know_is_revoked() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let unknown = HeldJobs { segment: 0, handle: "of a backup".into(), ranges: one(0) };
+    let resumed = OpenWork { stream_number: 2, held: vec![unknown.clone()], ..shared(1) };
+    // The load is slow: after 2 s an open that has no feed yet gets the feeds' last refusal.
+    cluster.cut_bookies_off(true);
+    let outage = async {
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        cluster.cut_bookies_off(false);
+    };
+    let mut worker = tokio::join!(Worker::open(&client, resumed), outage).0.expect("resumed");
+    assert_eq!(worker.reply().await.expect("open"), Some(Reply::Revoked(unknown.clone())));
+    publish(&client, 0, 1).await;
+    let job = worker.start().await;
+    // Its late accept must not settle the message that has its offset now.
+    assert_eq!(worker.try_accept(&unknown).await.refused[0].reason, "INVALID_HANDLE");
+    worker.accept(&job).await;
+}
+
+#[tokio::test]
 async fn a_job_that_takes_too_long_is_revoked_and_uses_an_attempt() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;

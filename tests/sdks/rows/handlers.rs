@@ -269,3 +269,31 @@ pub(super) async fn a_pool_keeps_the_order_of_keys_through_kills_and_splits(lang
     }
     assert_eq!(next, Vec::from_iter(COUNT..COUNT + KEYS));
 }
+
+/// The key that signs handles is in no backup, so the restored cluster knows none of the pool's jobs.
+pub(super) async fn a_pool_with_a_running_job_goes_on_after_a_restore(language: Language) {
+    let mut cluster = Cluster::start(ClusterSpec::default()).await;
+    let queue = Queue::at(language, cluster.servers(), 1, json!({"type": "shared"})).await;
+    let pool = queue.pool(json!({"handlers": 2})).await;
+    queue.publish(0..1, 1).await;
+    let running = pool.job().await;
+
+    let backups = tempfile::tempdir().expect("a temporary directory");
+    let url = format!("--backup-url=file://{}", backups.path().display());
+    let store = format!("--metadata-endpoints={}", cluster.etcd.endpoints());
+    cluster.cli(&["backup", "now", &url, &store]).await;
+    cluster.etcd.wipe().await;
+    cluster.cli(&["restore", "latest", &url, &store]).await;
+
+    queue.publish(1..2, 1).await;
+    let mut handled = BTreeSet::new();
+    while handled.len() < 2 {
+        let job = pool.job().await;
+        pool.finish(&job).await;
+        handled.insert(job.number);
+    }
+    pool.finish(&running).await;
+    queue.publish(2..3, 1).await;
+    assert_eq!(pool.work(1).await, [2]);
+    queue.has_backlog(0).await;
+}

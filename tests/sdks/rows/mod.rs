@@ -267,6 +267,7 @@ rows! {
     }
     Cluster handlers {
         a_pool_keeps_the_order_of_keys_through_kills_and_splits + thin,
+        a_pool_with_a_running_job_goes_on_after_a_restore + thin,
     }
     Cluster faults {
         kills_and_moves_lose_nothing_and_keep_the_order_of_keys + thin,

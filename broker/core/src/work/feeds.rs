@@ -263,6 +263,12 @@ impl Feeds {
                     tracing::warn!(segment, %refusal, "a worker gets no jobs of a segment; will retry");
                 }
             }
+            // The claims predate a restore, or belong to an earlier subscription of this name. The client learns only of the revocation.
+            Reason::InvalidHandle => {
+                worker.revoke_all(segment);
+                self.reopen(segment, worker);
+                return Ok(());
+            }
             // The owner may not know the latest layout yet.
             reason if reason == Reason::SegmentNotFound || refusal.is_transient() => {
                 tracing::debug!(segment, %refusal, "a worker's feed has ended; opening it again");

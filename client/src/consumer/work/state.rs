@@ -120,11 +120,6 @@ impl WorkState {
         held
     }
 
-    /// Gives up all started jobs, because the server knows none of them.
-    pub(super) fn disown(&mut self) {
-        self.settles.values_mut().for_each(Settles::disown);
-    }
-
     /// # Errors
     /// The frame breaks the protocol.
     pub(super) fn on_jobs(&mut self, jobs: Jobs, now: Instant) -> Result<(), Error> {

@@ -309,9 +309,6 @@ impl WorkStream {
             || details.is_some_and(|info| info.metadata.contains_key("feature_level"));
         let error = self.connections.error(status);
         tracing::debug!(topic = self.open.topic, %error, "work stream ended");
-        // The handles belong to a subscription that was deleted and recreated.
-        let is_disowned =
-            error.reason() == Some(Reason::InvalidHandle) && !inner.state.held().is_empty();
         if inner.closing && inner.state.is_settled() {
             return self.give_up(inner, Error::Closed);
         }
@@ -320,8 +317,6 @@ impl WorkStream {
             && now >= self.created_at + EXISTING_CONSUMER_WAIT;
         if is_older && self.ready.is_none() {
             self.leave_server();
-        } else if is_disowned {
-            inner.state.disown();
         } else if is_older || is_taken || error.retry() == Retry::Never {
             return self.give_up(inner, error);
         }

@@ -29,7 +29,7 @@ from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
 from ._settles import Ask, Request, accepts
 from ._status import UnknownCall
 from ._suspects import CHECK_TURN, Suspect, isolation
-from .reasons import ConsumerExists, InvalidHandle, InvalidRequest, UnexpectedFrame
+from .reasons import ConsumerExists, InvalidRequest, UnexpectedFrame
 from .v1 import common_pb2 as common
 from .v1 import workers_pb2 as wire
 from .v1.subscriber_pb2 import Delivery, Leave
@@ -354,12 +354,8 @@ class WorkLine(Line[wire.WorkReply]):
 
     def on_failed(self, error: GemingaError, was_open: bool, retry_at: float) -> None:
         self.trouble, self.owes_leave = error, False
-        held = [segment.unsettled for segment in self.segments.values() if segment.unsettled.held]
         taken = isinstance(error, ConsumerExists) and retry_at > self._started_at + EXISTING_CONSUMER_WAIT
-        if held and isinstance(error, InvalidHandle):  # the subscription was deleted and made again
-            for holds in held:
-                holds.lose(list(holds.held.values()))
-        elif error.retry is Retry.NEVER or (not self.ready.finished and (taken or retry_at >= self._open_by)):
+        if error.retry is Retry.NEVER or (not self.ready.finished and (taken or retry_at >= self._open_by)):
             self.give_up(error)
         elif isinstance(error, NEEDS_AN_OPERATOR) and self._warned != str(error):
             self._warned = str(error)

@@ -366,6 +366,12 @@ impl Worker {
         }
     }
 
+    pub(super) fn revoke_all(&mut self, segment: usize) {
+        for claim in self.claims(segment) {
+            self.revoke(segment, &claim.ranges);
+        }
+    }
+
     fn revoke(&mut self, segment: usize, ranges: &[OffsetRange]) {
         let mut runs: Vec<Run<Job>> = Vec::new();
         for range in ranges {
