@@ -10,19 +10,6 @@ use tonic::{Request, transport::Endpoint};
 
 use crate::harness::{Cluster, ClusterSpec, Load, client, eventually, geminga};
 
-/// Runs a command that works on the metadata store itself.
-pub(crate) async fn on_store(cluster: &Cluster, url: &str, args: &[&str]) -> Result<Value, String> {
-    let endpoints = format!("--metadata-endpoints={}", cluster.etcd.endpoints());
-    let url = format!("--backup-url={url}");
-    let output = cluster.cli_output(&[args, &[&endpoints, &url]].concat()).await;
-    let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    eprintln!("{args:?}: {error}");
-    if !output.status.success() {
-        return Err(error);
-    }
-    Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
-}
-
 async fn schemas(cluster: &Cluster) -> Schemas {
     client(cluster).await.schemas(&namespace_name("public/default").expect("a name"))
 }
@@ -50,7 +37,7 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     cluster.cli(&["amqp", "import", definitions.to_str().expect("text")]).await;
     let load = Load::start(&cluster, "orders", 3).await;
     let known = eventually("a backup knows the topic", async || {
-        let newest = on_store(&cluster, &url, &["backup", "verify"]).await.ok()?;
+        let newest = cluster.on_store(&url, &["backup", "verify"]).await.ok()?;
         (newest["topics"] == 1 && newest["subscriptions"] == 1).then_some(newest)
     })
     .await;
@@ -80,7 +67,7 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     }
     let backup = known["backup"].as_str().expect("a name");
     let named = format!("{}/{backup}", known["cluster"].as_str().expect("an id"));
-    let report = on_store(&cluster, &url, &["restore", &named]).await.expect("restored");
+    let report = cluster.on_store(&url, &["restore", &named]).await.expect("restored");
     assert_eq!(report["messages_lost"], 0, "{report}");
     assert_eq!(report["problems"], Value::Array(Vec::new()), "{report}");
     assert!(report["messages_in_them"].as_u64() > Some(0), "{report}");
@@ -93,7 +80,7 @@ async fn etcd_loses_everything_under_load_and_nothing_acknowledged_is_lost() {
     cluster.cli(&["amqp", "delete", "exchange", "events", "--yes"]).await;
     let status = cluster.cli(&["cluster", "status"]).await;
     assert_eq!((&status["generation"], &status["confirmed"]), (&1.into(), &0.into()));
-    on_store(&cluster, &url, &["restore", "confirm"]).await.expect("confirmed");
+    cluster.on_store(&url, &["restore", "confirm"]).await.expect("confirmed");
     load.goes_on("the restore is confirmed").await;
     assert!(load.finish(&cluster).await > 0);
 }
@@ -177,7 +164,7 @@ async fn without_etcd_and_any_old_bookie_what_was_offloaded_is_back() {
     cluster
         .cli(&["user", "set", "ak", "--password-file", &secret, "--secret-key-file", &secret])
         .await;
-    on_store(&cluster, &url, &["backup", "now"]).await.expect("written");
+    cluster.on_store(&url, &["backup", "now"]).await.expect("written");
     produce(&cluster, "orders", 0..200).await;
     assert_eq!(consume(&cluster, "orders", 50).await.len(), 50);
     cluster.cli(&["tier", "offload", "orders", "--roll"]).await;
@@ -217,7 +204,7 @@ async fn without_etcd_and_any_old_bookie_what_was_offloaded_is_back() {
     let tier = format!("--tier-url={url}");
     // The new bookies need longer than this to start, and must not be given up like the old ones.
     let args = ["restore", "latest", "--accept-loss", "--wait", "0s", &tier];
-    let report = on_store(&cluster, &url, &args).await.expect("restored");
+    let report = cluster.on_store(&url, &args).await.expect("restored");
     assert_eq!(report["problems"], Value::Array(Vec::new()), "{report}");
     for member in &members {
         cluster.ready(member).await;
@@ -260,7 +247,7 @@ async fn a_node_that_starts_on_an_older_copy_of_etcd_waits_for_the_restore_and_n
         cluster.start_member(broker);
         cluster.process(broker).wrote("came back older").await;
     }
-    on_store(&cluster, &url, &["restore", "--in-place"]).await.expect("restored");
+    cluster.on_store(&url, &["restore", "--in-place"]).await.expect("restored");
     for broker in &brokers {
         cluster.ready(broker).await;
     }
@@ -316,7 +303,7 @@ async fn roll_back_with_a_higher_revision(members_restart: bool) {
     for member in &members {
         cluster.process(member).wrote("came back older").await;
     }
-    let report = on_store(&cluster, &url, &["restore", "--in-place"]).await.expect("restored");
+    let report = cluster.on_store(&url, &["restore", "--in-place"]).await.expect("restored");
     assert_eq!((&report["messages_lost"], &report["more_may_be_lost"]), (&0.into(), &false.into()));
     for broker in cluster.brokers() {
         if !members_restart {
@@ -345,15 +332,15 @@ async fn a_sound_cluster_is_restored_in_place_only_when_one_insists() {
     let url = format!("file://{}", directory.path().display());
     let cluster = Cluster::start(ClusterSpec::default()).await;
     let generation = async || {
-        on_store(&cluster, &url, &["restore", "status"]).await.expect("reported")["generation"]
+        cluster.on_store(&url, &["restore", "status"]).await.expect("reported")["generation"]
             .clone()
     };
-    let refused = on_store(&cluster, &url, &["restore", "--in-place"]).await.expect_err("sound");
+    let refused = cluster.on_store(&url, &["restore", "--in-place"]).await.expect_err("sound");
     assert!(
         refused.contains("no bookie has seen a newer state") && refused.contains("--yes"),
         "{refused}"
     );
     assert_eq!(generation().await, 0);
-    on_store(&cluster, &url, &["restore", "--in-place", "--yes"]).await.expect("restored");
+    cluster.on_store(&url, &["restore", "--in-place", "--yes"]).await.expect("restored");
     assert_eq!(generation().await, 1);
 }

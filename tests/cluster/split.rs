@@ -5,10 +5,7 @@ use std::process::{Child, Stdio};
 use geminga_client::{Client, Position, topic_name};
 use serde_json::Value;
 
-use crate::{
-    backups::on_store,
-    harness::{Cluster, ClusterSpec, Load, client, eventually, eventually_ok, geminga},
-};
+use crate::harness::{Cluster, ClusterSpec, Load, client, eventually, eventually_ok, geminga};
 
 const TOPIC: &str = "orders";
 
@@ -82,9 +79,9 @@ async fn a_restore_from_a_backup_older_than_a_split_keeps_all_messages() {
     let settings = vec![("backup-url", url.clone())];
     let mut cluster = Cluster::start(ClusterSpec { settings, ..ClusterSpec::default() }).await;
     let load = Load::start(&cluster, TOPIC, 1).await;
-    on_store(&cluster, &url, &["backup", "now"]).await.expect("written");
+    cluster.on_store(&url, &["backup", "now"]).await.expect("written");
     let older = eventually("a backup knows the topic", async || {
-        let newest = on_store(&cluster, &url, &["backup", "verify"]).await.ok()?;
+        let newest = cluster.on_store(&url, &["backup", "verify"]).await.ok()?;
         (newest["topics"] == 1 && newest["subscriptions"] == 1).then_some(newest)
     })
     .await;
@@ -103,7 +100,7 @@ async fn a_restore_from_a_backup_older_than_a_split_keeps_all_messages() {
     }
     let [id, backup] = ["cluster", "backup"].map(|field| older[field].as_str().expect("text"));
     let named = format!("{id}/{backup}");
-    let report = on_store(&cluster, &url, &["restore", &named]).await.expect("restored");
+    let report = cluster.on_store(&url, &["restore", &named]).await.expect("restored");
     assert_eq!(report["messages_lost"], 0, "{report}");
     assert_eq!(report["problems"], Value::Array(Vec::new()), "{report}");
     load.goes_on("the cluster is restored").await;

@@ -417,7 +417,6 @@ async fn assert_unreachable(pair: &Pair, cause: &str) {
 async fn an_owner_in_another_cluster_counts_as_unreachable() {
     let foreign = Cluster::start_seeded(2, |_| {}).await;
     let pair = Pair::start(|config| {
-        config.limits.load_deadline = Duration::from_secs(2);
         if config.id == "broker-1" {
             config.listeners[0].advertise = Some(foreign.broker().address().to_string());
         }
@@ -428,8 +427,7 @@ async fn an_owner_in_another_cluster_counts_as_unreachable() {
 
 #[tokio::test]
 async fn an_owner_that_rejects_the_relay_s_signature_counts_as_unreachable() {
-    let cluster =
-        Cluster::start_with(|config| config.limits.load_deadline = Duration::from_secs(2)).await;
+    let cluster = Cluster::start().await;
     let change = Txn::new().then(Op::put(keys::relay_key(), "another key".as_bytes().to_vec()));
     cluster.store.txn(change).await.expect("changed");
     let (other, other_segments) = cluster.another_broker("broker-1", |_| {}).await;

@@ -12,10 +12,9 @@ use crate::{
     number, show,
 };
 
-async fn on_store(cluster: &Cluster, url: &str, args: &[&str]) -> (Duration, Value) {
-    let endpoints = format!("--metadata-endpoints={}", cluster.etcd.endpoints());
-    let (url, begun) = (format!("--backup-url={url}"), Instant::now());
-    let answer = cluster.cli(&[args, &[&endpoints, &url]].concat()).await;
+async fn timed(cluster: &Cluster, url: &str, args: &[&str]) -> (Duration, Value) {
+    let begun = Instant::now();
+    let answer = cluster.on_store(url, args).await.expect("it succeeds");
     (begun.elapsed(), answer)
 }
 
@@ -48,13 +47,13 @@ async fn restore() {
     let names = (0..topics).map(|n| format!("topic-{n}")).chain(["steady".to_owned()]);
     futures::stream::iter(names).for_each_concurrent(32, create).await;
 
-    let (took, written) = on_store(&cluster, &url, &["backup", "now"]).await;
+    let (took, written) = timed(&cluster, &url, &["backup", "now"]).await;
     println!("a backup of {} keys: {took:.1?}", written["keys"]);
     show("receipts without backups", receipts(&client, 1_000).await);
     let backups = async {
         let file = directory.path().join("again.backup").display().to_string();
         loop {
-            on_store(&cluster, &url, &["backup", "now", &file]).await;
+            timed(&cluster, &url, &["backup", "now", &file]).await;
         }
     };
     tokio::select! {
@@ -63,7 +62,7 @@ async fn restore() {
     }
 
     cluster.etcd.wipe().await;
-    let (took, report) = on_store(&cluster, &url, &["restore", "latest"]).await;
+    let (took, report) = timed(&cluster, &url, &["restore", "latest"]).await;
     println!("restored after {took:.1?}: {report}");
     let begun = Instant::now();
     for id in cluster.brokers() {

@@ -17,10 +17,7 @@ use self::{
     clients::{OUTPUTS, PIPELINE, SUBSCRIPTION, TOPICS, text},
     regions::{Front, MIRROR, MIRROR_TOKEN, NAMESPACE, Region},
 };
-use crate::{
-    backups::on_store,
-    harness::{Load, TIMEOUT, eventually_ok, within},
-};
+use crate::harness::{Load, TIMEOUT, eventually_ok, within};
 
 const LOG_LEVEL: &str = "info,geminga_mirror=trace";
 const QUICK_ROUNDS: &[&str] = &["--round-ms=500"];
@@ -287,7 +284,7 @@ async fn an_absent_standby_does_not_block_its_source_and_a_restored_source_stops
 
     let copied = read(&west, ORDERS).await;
     let url = format!("file://{}", east.access.path(""));
-    on_store(&east.cluster, &url, &["restore", "--in-place", "--yes"]).await.expect("restored");
+    east.cluster.on_store(&url, &["restore", "--in-place", "--yes"]).await.expect("restored");
     east.cluster.process(&brokers[0]).wrote("this process starts again").await;
     east.cluster.ready(&brokers[0]).await;
     east.reaches(MirrorState::NeedsFailBack).await;

@@ -351,6 +351,22 @@ impl Cluster {
             .expect("it does not panic")
     }
 
+    /// Runs a command that works on the metadata store itself, with backups at this URL.
+    ///
+    /// # Errors
+    /// The standard error of a command that failed.
+    pub async fn on_store(&self, url: &str, args: &[&str]) -> Result<Value, String> {
+        let endpoints = format!("--metadata-endpoints={}", self.etcd.endpoints());
+        let url = format!("--backup-url={url}");
+        let output = self.cli_output(&[args, &[&endpoints, &url]].concat()).await;
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        eprintln!("{args:?}: {error}");
+        if !output.status.success() {
+            return Err(error);
+        }
+        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+    }
+
     /// The broker that serves a topic's first segment.
     pub async fn owner(&self, topic: &str) -> String {
         super::eventually("the topic has an owner", async || {

@@ -279,11 +279,10 @@ pub(super) async fn a_pool_with_a_running_job_goes_on_after_a_restore(language: 
     let running = pool.job().await;
 
     let backups = tempfile::tempdir().expect("a temporary directory");
-    let url = format!("--backup-url=file://{}", backups.path().display());
-    let store = format!("--metadata-endpoints={}", cluster.etcd.endpoints());
-    cluster.cli(&["backup", "now", &url, &store]).await;
+    let url = format!("file://{}", backups.path().display());
+    cluster.on_store(&url, &["backup", "now"]).await.expect("written");
     cluster.etcd.wipe().await;
-    cluster.cli(&["restore", "latest", &url, &store]).await;
+    cluster.on_store(&url, &["restore", "latest"]).await.expect("restored");
 
     queue.publish(1..2, 1).await;
     let mut handled = BTreeSet::new();
