@@ -78,16 +78,16 @@ impl Bookie {
         }
         let mut guard = DiskGuard::new(shared.config.disk);
         disk_guard::check(shared, &mut guard).await?;
-        critical(shared, "journal", JournalWriter::new(Arc::clone(shared), current, next).run());
-        critical(shared, "checkpoints", checkpointer::run(Arc::clone(shared)));
-        critical(shared, "disk guard", disk_guard::run(Arc::clone(shared), guard));
-        critical(shared, "disk probe", disk_probe::run(Arc::clone(shared)));
-        critical(shared, "gc", gc::run(Arc::clone(shared)));
-        critical(shared, "store revision", gc::follow_revision(Arc::clone(shared)));
-        critical(shared, "store changes", store_changes::run(Arc::clone(shared)));
-        critical(shared, "unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
-        critical(shared, "maintenance", maintenance::run(Arc::clone(shared)));
-        critical(shared, "damage", maintenance::repairing::run(Arc::clone(shared)));
+        disk_task(shared, "journal", JournalWriter::new(Arc::clone(shared), current, next).run());
+        disk_task(shared, "checkpoints", checkpointer::run(Arc::clone(shared)));
+        disk_task(shared, "disk guard", disk_guard::run(Arc::clone(shared), guard));
+        disk_task(shared, "disk probe", disk_probe::run(Arc::clone(shared)));
+        disk_task(shared, "gc", gc::run(Arc::clone(shared)));
+        disk_task(shared, "store revision", gc::follow_revision(Arc::clone(shared)));
+        disk_task(shared, "store changes", store_changes::run(Arc::clone(shared)));
+        disk_task(shared, "unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
+        disk_task(shared, "maintenance", maintenance::run(Arc::clone(shared)));
+        disk_task(shared, "damage", maintenance::repairing::run(Arc::clone(shared)));
         Ok(())
     }
 
@@ -97,7 +97,9 @@ impl Bookie {
         random: &Random,
     ) -> Result<LeaseKeeper, StartError> {
         for disk in started {
-            Self::serve_disk(disk).await?;
+            let number = disk.shared.disk_number;
+            let served = Self::serve_disk(disk).await;
+            served.map_err(|error| StartError::from(error).on_disk(number, disks.len()))?;
         }
         let (shared, store) = (&disks[0], &disks[0].store);
         critical(shared, "limbo", limbo::run(Arc::clone(shared)));
@@ -143,6 +145,11 @@ impl Bookie {
                 None => std::future::pending().await,
             }
         }
+    }
+
+    /// The disk whose failure has ended the bookie, if that was the cause.
+    pub(crate) fn failed_disk(&self) -> Option<usize> {
+        self.disks[0].common.failed_disk.get().copied()
     }
 
     /// The reason why the bookie runs but cannot store entries, if any (D16).
@@ -249,7 +256,19 @@ impl Bookie {
     }
 }
 
-/// Starts a task whose failure ends the bookie (D3).
+/// Starts a task whose failure is that of its disk (D3).
+fn disk_task(
+    shared: &Arc<BookieState>,
+    name: &'static str,
+    task: impl Future<Output = io::Result<()>> + Send + 'static,
+) {
+    let ending = Arc::clone(shared);
+    shared.tasks.spawn_critical(name, async move {
+        task.await.inspect_err(|error| ending.fail(&format!("{name}: {error}")))
+    });
+}
+
+/// Starts a task of the bookie as a whole, whose failure ends it.
 fn critical(
     shared: &Arc<BookieState>,
     name: &'static str,
@@ -257,10 +276,6 @@ fn critical(
 ) {
     let ending = Arc::clone(shared);
     shared.tasks.spawn_critical(name, async move {
-        let result = task.await;
-        if let Err(error) = &result {
-            ending.end(Some(&format!("{name}: {error}")));
-        }
-        result
+        task.await.inspect_err(|error| ending.end(Some(&format!("{name}: {error}"))))
     });
 }

@@ -83,6 +83,10 @@ pub struct BookieConfig {
     /// Starts as a *new* incarnation if the directory is empty or unusable; the old incarnation is revoked and marked as lost (D7).
     /// This is an operator's decision. If false, the bookie refuses to start instead.
     pub take_new_incarnation: bool,
+    /// One of several disks is given up after it has failed or stalled for this long (D17). Zero: never.
+    pub disk_lost_after: Duration,
+    /// The number of disks that share this one's volume, including itself. It is above 1 after a disk was given up.
+    pub disks_on_volume: u64,
 }
 
 /// The journal file size when `bookies` bookies share a disk of `disk` bytes. Each bookie may waste a few files, so files are small
@@ -156,6 +160,8 @@ impl Default for BookieConfig {
             gc_share_max: 0.2,
             start_timeout: Duration::from_secs(30),
             take_new_incarnation: false,
+            disk_lost_after: Duration::from_secs(120),
+            disks_on_volume: 1,
         }
     }
 }

@@ -63,6 +63,11 @@ pub enum CookieError {
         "disk {disk} cannot be used: {why}. Mount the right disk, or if it is lost, start once with bookie.take_new_incarnation"
     )]
     DiskLost { disk: usize, why: String },
+    /// A substitute directory exists twice, as after an interrupted move (D17).
+    #[error(
+        "two directories have the data of disk {disk}: remove the incomplete copy of `disk-{disk}`"
+    )]
+    TwoDirectories { disk: usize },
     /// The store does not know this bookie any more.
     #[error("the store has no cookie of bookie {bookie}")]
     NotInStore { bookie: String },
@@ -92,6 +97,10 @@ pub enum CookieError {
     )]
     OlderStore { here: i64, in_store: i64 },
 }
+
+/// The reason why the directory of a lost disk is not used again (D17).
+pub(crate) const GIVEN_UP: &str =
+    "it was given up, and the directory that took its place is missing";
 
 impl CookieError {
     /// Whether the directory is intact but in the wrong place. No new incarnation takes it, since its data may still be needed.
@@ -455,6 +464,7 @@ pub(crate) async fn restate(
         incarnation_uuid: identity.uuid.to_vec().into(),
         directory_uuids: vec![identity.directory.to_vec().into()],
         revoked: Vec::new(),
+        disk_epochs: Vec::new(),
     };
     let mut txn = Txn::new();
     txn = match found {
@@ -531,6 +541,7 @@ pub(crate) async fn intern(
             incarnation_uuid: identity.uuid.to_vec().into(),
             directory_uuids: vec![identity.directory.to_vec().into()],
             revoked: Vec::new(),
+            disk_epochs: Vec::new(),
         };
         let mut txn = next.txn;
         match (stored, replace) {

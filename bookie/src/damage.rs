@@ -11,7 +11,7 @@ use crate::{fencing::Row, state::BookieState};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Damage<'a> {
     /// The bytes of an entry fail their check, or cannot be read.
-    Entry { ledger: LedgerId, entry: EntryId, row: Row, is_unreadable: bool },
+    Entry { ledger: LedgerId, entry: EntryId, row: Row, is_unreadable: bool, reason: &'a str },
     /// The directory lacks this file. Its rows tell which entries it had.
     MissingFile(u64),
     /// Neither this file nor its rows can be read.
@@ -27,9 +27,20 @@ pub(crate) enum Damage<'a> {
 /// Counts damage and starts its repair: LIST omits the entries, their ledgers are listed, and the rest of their file is checked.
 pub(crate) fn found(shared: &BookieState, damage: Damage<'_>) {
     shared.metrics.damage_found.inc();
+    if let Damage::Entry { ledger, entry, row, reason, .. } = damage {
+        tracing::error!(
+            bookie_id = shared.config.id,
+            ledger_id = ledger.0,
+            entry_id = entry.0,
+            file = row.file,
+            position = row.position,
+            reason,
+            "stored entry is damaged"
+        );
+    }
     let (mut core, now) = (shared.core(), Instant::now());
     match damage {
-        Damage::Entry { ledger, entry, row, is_unreadable } => {
+        Damage::Entry { ledger, entry, row, is_unreadable, .. } => {
             let is_known = core.ledgers.is_damaged(ledger, entry, &row);
             if !is_known && core.ledgers.try_note_damaged(ledger, entry, row) {
                 core.findings.is_unsaved = true;

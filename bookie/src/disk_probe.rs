@@ -39,6 +39,11 @@ impl ProbeFile {
         }
     }
 
+    /// Tries whether a directory that does not serve yet completes a sync. Blocking.
+    pub(crate) fn sync_once(disk: &dyn Disk) -> io::Result<()> {
+        Self::default().write(disk).or_else(|error| is_refusal(&error).then_some(()).ok_or(error))
+    }
+
     fn write(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let file = match self.file.take() {
             Some(file) => file,

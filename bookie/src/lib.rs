@@ -12,7 +12,8 @@
 //! ledger_storage/   the entry's row: in memory tables, then in tables on disk at a checkpoint (D5)
 //! `maintenance/`         moves interleaved entries to runs, sorted by ledger; verifies checksums
 //! ```
-//! Each of a bookie's disks has all of this to itself, and `placement.rs` gives each ledger one disk (D14).
+//! Each of a bookie's disks has all of this to itself, and `placement.rs` gives each ledger one disk (D14). `volumes/` continues without a
+//! disk that has failed (D17).
 //! Startup is in `start.rs`, and the replay plan in `journal/replay.rs` (D3, D4).
 //!
 //! [`auto_recovery`] runs in the same process and shares no state with the bookie. It finds under-replicated ledgers, copies them,
@@ -53,7 +54,8 @@ mod storage_files;
 mod cookie;
 mod store_revision;
 
-// The state that all tasks share.
+// The state that all tasks share; the epoch of a directory.
+mod disk_epoch;
 mod state;
 
 // Tasks on that state, independent of each other; reports of damage.
@@ -80,8 +82,9 @@ mod start;
 // A running bookie.
 mod bookie;
 
-// Its requests.
+// Its requests; its restart without a failed disk.
 mod rpc;
+mod volumes;
 
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
 pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
@@ -91,6 +94,7 @@ pub use directory::open_directory;
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};
 pub use newer::Newer;
 pub use start::{BookieParts, StartError};
+pub use volumes::{Ended, Place, VolumeSet, Volumes};
 
 #[cfg(test)]
 mod tests;

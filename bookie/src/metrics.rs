@@ -22,6 +22,7 @@ geminga_runtime::metrics! {
         pub disk_used: Gauge = "geminga_bookie_disk_used_permille", "File system usage, in thousandths";
         pub disk_slow: Gauge = "geminga_bookie_disk_slow", "1 while the disk's syncs take seconds, so that new ledgers prefer other bookies"; // D16
         pub disk_stalled: Gauge = "geminga_bookie_disk_stalled", "1 while the disk completes no sync within 10 s, so that the bookie is not writable";
+        pub disk_lost: Gauge = "geminga_bookie_disk_lost", "1 while another disk of the bookie stores the ledgers of this failed one"; // D17
         pub checkpoints: Counter = "geminga_bookie_checkpoints", "Checkpoints written";
         /// For reuse, or removed.
         pub files_released: Counter = "geminga_bookie_journal_files_released", "Journal files released";

@@ -12,13 +12,17 @@ use crate::{
     auto_recovery::is_draining,
     cookie::{self, CookieError},
     fencing::DiskLevel,
-    state::Disks,
+    state::{BookieState, Disks},
 };
 
 /// The free and total bytes that the bookie can use. Ledgers are spread evenly, so every disk counts with the size of the smallest
 /// and the usage of the fullest (D14).
 fn usable_space(disks: &Disks) -> (u64, u64) {
-    let spaces: Vec<(u64, u64)> = disks.iter().map(|disk| disk.core().space).collect();
+    let share = |disk: &BookieState| {
+        let ((free, total), disks) = (disk.core().space, disk.config.disks_on_volume);
+        (free / disks, total / disks)
+    };
+    let spaces: Vec<(u64, u64)> = disks.iter().map(|disk| share(disk)).collect();
     let smallest = spaces.iter().map(|(_, total)| *total).min().unwrap_or(0);
     let usable = smallest.saturating_mul(spaces.len() as u64);
     let scaled = |&(free, total): &(u64, u64)| {

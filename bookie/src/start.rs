@@ -26,9 +26,10 @@ use geminga_proto::Feature;
 use geminga_runtime::tasks::Tasks;
 use tokio::time::Instant;
 
+pub(crate) use self::identity::{FirstGroup, format_directory};
 pub use self::{error::StartError, parts::BookieParts};
 use self::{
-    identity::{identify, join},
+    identity::{confirm_epochs, identify, join},
     load::{Loaded, load},
     retry::{pause, with_retries},
     tail::{Taken, take_over},
@@ -79,6 +80,7 @@ pub(crate) async fn start(disks: Vec<BookieParts>) -> Result<Vec<Started>, Start
     }
     let identity = identify(&disks, &cluster, deadline).await?;
     let identity = join(&disks, &cluster, identity).await?;
+    confirm_epochs(&disks, deadline).await?;
     let joined = Joined { cluster, identity, changes_seen, common: Arc::default(), deadline };
     let mut replays = Vec::new();
     for (number, (parts, lock)) in disks.into_iter().zip(locks).enumerate() {
@@ -86,10 +88,10 @@ pub(crate) async fn start(disks: Vec<BookieParts>) -> Result<Vec<Started>, Start
     }
     // Each replay runs to its end, so that no write outlasts its directory's lock.
     let replayed = join_all(replays).await;
-    if let Some(disk) = replayed.iter().position(Result::is_err).filter(|_| replayed.len() > 1) {
-        tracing::warn!(disk, "the start failed on this disk");
+    let (count, mut started) = (replayed.len(), Vec::<Started>::new());
+    for (disk, replayed) in replayed.into_iter().enumerate() {
+        started.push(replayed.map_err(|error| error.on_disk(disk, count))?);
     }
-    let started = replayed.into_iter().collect::<Result<Vec<Started>, StartError>>()?;
     joined.common.set_disks(started.iter().map(|disk| Arc::downgrade(&disk.shared)).collect());
     // The cluster knows one bound for each incarnation. It is durable on the disk that needs it.
     if let Some(bound) = started.iter().filter_map(|disk| disk.shared.core().ledgers.limbo()).max()

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -186,6 +186,8 @@ pub(crate) struct Common {
     /// Wakes the registration's task when the status that it publishes has changed.
     pub(crate) status_wake: Notify,
     pub(crate) failure: watch::Sender<Option<String>>,
+    /// The disk whose failure ended the bookie.
+    pub(crate) failed_disk: OnceLock<usize>,
     ended: AtomicBool,
     disks: Mutex<Vec<Weak<BookieState>>>,
 }
@@ -195,6 +197,7 @@ impl Default for Common {
         Self {
             status_wake: Notify::new(),
             failure: watch::Sender::new(None),
+            failed_disk: OnceLock::new(),
             ended: AtomicBool::new(false),
             disks: Mutex::default(),
         }
@@ -354,6 +357,14 @@ impl BookieState {
         disks.iter().for_each(|disk| disk.tasks.abort());
     }
 
+    /// Stops the bookie because a call to this disk has failed (D3).
+    pub(crate) fn fail(&self, cause: &str) {
+        if !self.common.ended.load(Ordering::Acquire) {
+            self.common.failed_disk.get_or_init(|| self.disk_number);
+        }
+        self.end(Some(cause));
+    }
+
     /// Stops the bookie because its cookie was removed on evidence that no ledger names it (DC1).
     pub(crate) fn end_decommissioned(&self) {
         self.decommissioned.store(true, Ordering::Release);
@@ -393,7 +404,12 @@ impl BookieState {
     /// Whether each file has its own row table and entries move to runs. True once every node of the cluster can read that format
     /// (U2).
     pub(crate) fn keeps_rows_by_file(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) >= Feature::RowsByFile.level()
+        self.has(Feature::RowsByFile)
+    }
+
+    /// Whether the cluster's feature level allows the feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= feature.level()
     }
 
     /// The sequence for a new table of extents.

@@ -157,6 +157,8 @@ features! {
     UnblockMessage = 18,
     /// Every broker knows the role `operate`.
     OperateRole = 18,
+    /// Every version refuses the directory of a disk that its bookie has given up.
+    LostDisks = 18,
 }
 
 #[cfg(test)]

@@ -1,31 +1,22 @@
 //! `geminga bookie`: stores ledgers on its disks, and helps to re-replicate under-replicated ledgers.
 
-use std::{
-    io,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+mod auto_recovery;
+mod volumes;
 
-use geminga_bookie::{
-    AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, CookieError,
-    MAINTENANCE_THREADS, READ_THREADS, StartError,
-    auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
-    config::journal_file_bytes,
-    open_directory,
-};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use geminga_bookie::{Bookie, BookieConfig, CookieError, Ended, StartError};
 use geminga_cli::{Code, Failure, Global};
 use geminga_ledger::{
-    ClientMetrics, LedgerClient, LedgerClientParts, RpcMetrics,
+    RpcMetrics,
     bookie_rpc::serve::{ServeConfig, serve},
 };
-use geminga_metadata::{Cluster, LeaseStatus, SharedStore, keys};
-use geminga_runtime::{disk::Disk, io::Io, tls};
-use tokio::{net::TcpListener, time::sleep};
+use geminga_runtime::{tls, watch};
+use tokio::net::TcpListener;
 
+use self::{auto_recovery::AutoRecovery, volumes::volume_set};
 use super::{
-    Member, Memory, Missing, Process, cannot_listen, member_id, quorum, remote_bookies, start_again,
+    Member, Memory, Missing, Process, cannot_listen, member_id, remote_bookies, start_again,
 };
 use crate::settings::{Effective, SettingsError};
 
@@ -42,48 +33,65 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let member = if is_new { Member::NewBookie } else { Member::Bookie };
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
 
-    let listen = process.settings.parse::<SocketAddr>("bookie.listen")?;
-    let listener = TcpListener::bind(listen)
-        .await
-        .map_err(|error| cannot_listen(&process.settings, "bookie.listen", &error))?;
-    let address = listener.local_addr()?;
+    let listener = bind(&process, process.settings.parse("bookie.listen")?).await?;
+    let (address, mut first_listener) = (listener.local_addr()?, Some(listener));
     let config = bookie_config(&process.settings, &id, address)?;
-    let metrics = disk_metrics(&process, directories.len());
-    let started = process
-        .wait_for("registration", async |process| {
-            let mut disks = Vec::new();
-            for (directory, metrics) in directories.iter().zip(&metrics) {
-                disks.push(parts(process, directory, config.clone(), metrics.clone())?);
-            }
-            Bookie::start_on_disks(disks).await.map_err(missing)
-        })
-        .await?;
-    let Some(bookie) = started else { return Ok(()) };
-    let probed = bookie.clone();
-    process.access.fault.get_or_init(|| Box::new(move || probed.fault()));
-    let connections = process.tasks.child("connections");
-    let (served, owner) = (Arc::new(bookie.clone()), connections.clone());
-    let metrics = process.registry.with(|registry| {
+    let peers = remote_bookies(&process, &cluster, &process.tasks.child("peers"));
+    let mut volumes = volume_set(&process, directories, &config, peers.clone());
+    let recovery = config.runs_auto_recovery.then(|| AutoRecovery::new(&process, peers));
+    let rpc_metrics = process.registry.with(|registry| {
         RpcMetrics::register(registry.sub_registry_with_prefix("geminga_bookie_rpc_server"))
     });
-    let serving = ServeConfig {
-        links: process.access.links.clone(),
-        ..process.memory.bookie_listener(&cluster.id)
-    };
-    connections.spawn("bookie listener", async move {
-        serve(listener, served, serving, metrics, &owner, owner.token()).await;
-    });
-    if config.runs_auto_recovery {
-        start_auto_recovery(&process, &cluster, &bookie, &id)?;
-    }
-    process.say_ready("bookie", &id, address, &[], global.output)?;
+    // The running bookie, or the reason why it has ended.
+    let (current, probed) = watch::channel::<Result<Bookie, String>>(Err("it starts".to_owned()));
 
-    let process_outdated = process.outdated();
-    let failure = tokio::select! {
-        biased;
-        () = process.signals.recv() => None,
-        failure = bookie.failed() => Some(failure),
-        () = process_outdated => return Err(start_again()),
+    // A failed disk ends the bookie, but not the process, which could not exit while a call to that disk hangs (D17).
+    let (bookie, failure) = loop {
+        let start = async |_: &Process| volumes.start().await.map_err(missing);
+        let Some(bookie) = process.wait_for("registration", start).await? else { return Ok(()) };
+        let is_first = first_listener.is_some();
+        let listener = match first_listener.take() {
+            Some(listener) => listener,
+            None => bind(&process, address).await?,
+        };
+        let tasks = process.tasks.child("bookie");
+        let (served, owner, metrics) =
+            (Arc::new(bookie.clone()), tasks.clone(), rpc_metrics.clone());
+        let serving = ServeConfig {
+            links: process.access.links.clone(),
+            ..process.memory.bookie_listener(&cluster.id)
+        };
+        tasks.spawn("bookie listener", async move {
+            serve(listener, served, serving, metrics, &owner, owner.token()).await;
+        });
+        if let Some(recovery) = &recovery {
+            recovery.start(&process, &cluster, &bookie, &id, tasks.child("auto-recovery"))?;
+        }
+        let _before = current.send_replace(Ok(bookie.clone()));
+        if is_first {
+            let probed = probed.clone();
+            let fault = move || {
+                probed.borrow().as_ref().map_or_else(|why| Some(why.clone()), Bookie::fault)
+            };
+            process.access.fault.get_or_init(|| Box::new(fault));
+            process.say_ready("bookie", &id, address, &[], global.output)?;
+        }
+        let process_outdated = process.outdated();
+        let ended = tokio::select! {
+            biased;
+            () = process.signals.recv() => break (bookie, None),
+            ended = volumes.ended(&bookie) => ended,
+            () = process_outdated => return Err(start_again()),
+        };
+        match ended {
+            Ended::ForGood(failure) => break (bookie, Some(failure)),
+            Ended::DiskFailed(why) => {
+                tracing::warn!(why, "the bookie starts again");
+                let _ended = current.send_replace(Err(why));
+                tasks.abort();
+                tasks.idle().await;
+            }
+        }
     };
     let stop = async {
         if tokio::time::timeout(grace, bookie.stop()).await.is_err() {
@@ -102,6 +110,11 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     }
 }
 
+async fn bind(process: &Process, address: SocketAddr) -> Result<TcpListener, Failure> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| cannot_listen(&process.settings, "bookie.listen", &error))
+}
+
 /// The data directory of each disk.
 fn directories(settings: &Effective) -> Result<Vec<PathBuf>, SettingsError> {
     const KEY: &str = "bookie.extra_data_dirs";
@@ -115,20 +128,6 @@ fn directories(settings: &Effective) -> Result<Vec<PathBuf>, SettingsError> {
         all.push(extra);
     }
     Ok(all)
-}
-
-/// The metrics of each disk. They have the label `disk` if there are several.
-fn disk_metrics(process: &Process, disks: usize) -> Vec<BookieMetrics> {
-    if disks == 1 {
-        return vec![process.registry.with(BookieMetrics::register)];
-    }
-    let labelled = |number: usize| {
-        process.registry.with(|registry| {
-            let label = ("disk".into(), number.to_string().into());
-            BookieMetrics::register(registry.sub_registry_with_label(label))
-        })
-    };
-    (0..disks).map(labelled).collect()
 }
 
 fn sync_interval(settings: &Effective) -> Result<Duration, SettingsError> {
@@ -156,39 +155,6 @@ pub(super) fn check(settings: &Effective) -> Result<(), SettingsError> {
     Ok(())
 }
 
-fn parts(
-    process: &Process,
-    directory: &Path,
-    mut config: BookieConfig,
-    metrics: BookieMetrics,
-) -> Result<BookieParts, Missing> {
-    let opened = open_directory(directory).and_then(|disk| disk.space().map(|space| (disk, space)));
-    let (disk, space) = opened.map_err(|error| {
-        let why = format!("the data directory {} cannot be used: {error}", directory.display());
-        match error.kind() {
-            io::ErrorKind::ResourceBusy => Missing::NotYet(why),
-            _ => Missing::Never(Failure::new(
-                Code::Failed,
-                why,
-                "geminga bookie --bookie-data-dir OTHER-DIRECTORY",
-            )),
-        }
-    })?;
-    config.journal_file_bytes = journal_file_bytes(space.total, 1).min(config.journal_file_bytes);
-    Ok(BookieParts {
-        disk: Arc::new(disk),
-        journal_io: Io::thread("journal"),
-        read_io: Io::threads("read", READ_THREADS),
-        maintenance_io: Io::threads("maintenance", MAINTENANCE_THREADS),
-        store: process.store.clone(),
-        clock: process.clock.clone(),
-        random: process.random.fork(),
-        config,
-        metrics,
-        crash_points: geminga_bookie::crash_points::CrashPoints::default(),
-    })
-}
-
 fn missing(error: StartError) -> Missing {
     match error {
         StartError::Store(why) => Missing::NotYet(why),
@@ -197,7 +163,13 @@ fn missing(error: StartError) -> Missing {
             CookieError::OlderStore { .. } | CookieError::EarlierGeneration { .. },
         )
         | StartError::SeveralDisks { .. }
+        | StartError::WaitsForDisk(_)
         | StartError::NoDescriptors(_) => Missing::NotYet(error.to_string()),
+        StartError::Directory(error) => Missing::Never(Failure::new(
+            Code::Failed,
+            error.to_string(),
+            "geminga bookie --bookie-data-dir OTHER-DIRECTORY",
+        )),
         error => Missing::Never(Failure::new(
             Code::Refused,
             format!("the bookie did not start: {}", crate::standalone::with_causes(&error)),
@@ -221,71 +193,8 @@ fn bookie_config(
         zone: settings.text("bookie.zone").unwrap_or_default().to_owned(),
         lease_ttl: settings.time("metadata.lease_ttl_ms")?,
         take_new_incarnation: settings.parse("bookie.take_new_incarnation")?,
+        disk_lost_after: settings.time("bookie.disk_lost_after_ms")?,
         sync_interval_min: sync_interval(settings)?,
         ..Memory::of_disk(settings, directories(settings)?.len() as u64)?.cluster_bookie()
     })
-}
-
-fn start_auto_recovery(
-    process: &Process,
-    cluster: &Cluster,
-    bookie: &Bookie,
-    id: &str,
-) -> Result<(), Failure> {
-    let tasks = process.tasks.child("auto-recovery");
-    let bookies = remote_bookies(process, cluster, &tasks);
-    let client = LedgerClient::new(LedgerClientParts {
-        store: process.store.clone(),
-        bookies: bookies.clone(),
-        clock: process.clock.clone(),
-        random: process.random.fork(),
-        tasks: tasks.child("ledgers"),
-        config: process.memory.ledger_client(),
-        metrics: process.registry.with(ClientMetrics::register),
-        lease_status: LeaseStatus::always(),
-    });
-    let scan = process.settings.time("bookie.scan_ms")?;
-    let config = AutoRecoveryConfig {
-        ensemble_size: quorum(&process.settings)?.ensemble(),
-        lost_after: process.settings.time("bookie.lost_after_ms")?,
-        scan_interval: scan,
-        recheck_after: scan,
-        bytes_per_second: process.settings.bytes("bookie.copy_bytes_per_second")?,
-        ..AutoRecoveryConfig::default()
-    };
-    let parts = AutoRecoveryParts {
-        store: process.store.clone(),
-        client,
-        bookies,
-        clock: process.clock.clone(),
-        random: process.random.fork(),
-        tasks,
-        keeper: bookie.lease().clone(),
-        bookie_id: id.to_owned(),
-        instance: process.random.uuid(),
-        config,
-        metrics: process.registry.with(AutoRecoveryMetrics::register),
-    };
-    if cluster.restoring {
-        // A restored store has stale metadata for open ledgers: a repair would cut off the entries that were written after the
-        // backup.
-        process.tasks.spawn("auto-recovery", async move {
-            until_restored(&parts.store).await;
-            parts.start();
-        });
-    } else {
-        parts.start();
-    }
-    Ok(())
-}
-
-async fn until_restored(store: &SharedStore) {
-    loop {
-        let found = store.get(&keys::cluster()).await.ok().and_then(|(_, found)| found);
-        let cluster = found.and_then(|found| Cluster::decode(&found.value).ok());
-        if cluster.is_some_and(|cluster| !cluster.restoring) {
-            return;
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
 }

@@ -368,6 +368,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Time after which an absent bookie is declared lost and its ledgers are re-replicated",
     ),
     setting(
+        "bookie.disk_lost_after_ms",
+        Bookie,
+        "120000",
+        "Time after which a bookie with several disks continues without one that has failed, stalled or is missing; 0: never",
+    ),
+    setting(
         "bookie.scan_ms",
         Bookie,
         "60000",

@@ -4,7 +4,10 @@ use std::{fs, io::ErrorKind, path::PathBuf, process::Command, time::Duration};
 
 use tokio::time::sleep;
 
-use crate::harness::{BookieSpec, Cluster, ClusterSpec, Load, S3, eventually};
+use crate::{
+    faults::incarnation,
+    harness::{BookieSpec, Cluster, ClusterSpec, Load, S3, TIMEOUT, eventually, within},
+};
 
 /// A small file system of its own, unmounted when dropped. Needs root, as CI is.
 struct SmallDisk(PathBuf);
@@ -69,7 +72,7 @@ async fn a_full_disk_at_one_bookie_stops_nothing_and_space_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bookies_with_two_disks_use_both_and_do_not_start_without_one() {
+async fn bookies_with_two_disks_use_both_and_wait_for_one_that_is_not_mounted() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let bookie = |name: &str| BookieSpec {
         settings: vec![
@@ -92,17 +95,57 @@ async fn bookies_with_two_disks_use_both_and_do_not_start_without_one() {
     let (second, unmounted) = (directory.path().join("0"), directory.path().join("unmounted"));
     fs::rename(&second, &unmounted).expect("it is moved");
     cluster.start_member("bookie-0");
-    eventually("the bookie gives up", async || {
-        cluster.process("bookie-0").has_ended().then_some(())
+    eventually("the bookie says which disk it waits for", async || {
+        cluster.process("bookie-0").log().contains("disk 1 cannot be used").then_some(())
     })
     .await;
-    let log = cluster.process("bookie-0").log();
-    assert!(log.contains("disk 1 cannot be used"), "{log}");
-    fs::remove_dir_all(&second).expect("the start has created it");
+    // This replaces the empty directory that the start has created.
     fs::rename(&unmounted, &second).expect("it is moved back");
-    cluster.start_member("bookie-0");
     cluster.ready("bookie-0").await;
     load.goes_on("the disk is back").await;
+    load.finish(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bookie_that_loses_one_of_two_disks_goes_on_and_gets_its_copies_back() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let second = directory.path().join("second");
+    let settings = vec![
+        ("bookie-extra-data-dirs", second.display().to_string()),
+        ("bookie-disk-lost-after-ms", "2000".to_owned()),
+    ];
+    let mut bookies = vec![BookieSpec::default(); 3];
+    bookies[0].settings = settings;
+    let settings = vec![("bookie-scan-ms", "2000".to_owned())];
+    let spec = ClusterSpec { bookies, settings, brokers: 1, ..ClusterSpec::default() };
+    let mut cluster = Cluster::start(spec).await;
+    let load = Load::start(&cluster, "orders", 8).await;
+    load.goes_on("both disks store entries").await;
+    let before = incarnation(&cluster, "bookie-0").await;
+    // The bookie notices when it next creates a file, at the latest for its checkpoint.
+    fs::rename(&second, directory.path().join("detached")).expect("it is moved");
+    let has = async |line: &str| {
+        let page = cluster.metrics("bookie-0").await.unwrap_or_default();
+        page.contains(line).then_some(()).ok_or_else(|| line.to_owned())
+    };
+    let pause = Duration::from_millis(200);
+    within(2 * TIMEOUT, pause, async || has("geminga_bookie_disk_lost{disk=\"1\"} 1").await).await;
+    cluster.ready("bookie-0").await;
+    assert_eq!(incarnation(&cluster, "bookie-0").await, before);
+    load.goes_on("one disk is lost").await;
+    within(2 * TIMEOUT, pause, async || {
+        let mut repaired = false;
+        for bookie in ["bookie-0", "bookie-1", "bookie-2"] {
+            let page = cluster.metrics(bookie).await.unwrap_or_default();
+            repaired |= !page.contains("geminga_bookie_repair_bytes_total 0");
+        }
+        let listed = cluster.cli(&["ledger", "ls", "--under-replicated"]).await;
+        let is_whole = repaired && listed.as_array().is_some_and(Vec::is_empty);
+        is_whole.then_some(()).ok_or_else(|| format!("every copy is back: {listed}"))
+    })
+    .await;
+    cluster.kill("bookie-1");
+    load.goes_on("the refilled bookie is needed for every ack").await;
     load.finish(&cluster).await;
 }
 

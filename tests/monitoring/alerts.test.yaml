@@ -621,6 +621,21 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: a bookie loses a disk, which is replaced
+    interval: 1m
+    input_series:
+      - series: geminga_bookie_disk_lost{geminga_cluster="a", geminga_role="bookie", instance="bookie-0", disk="1"}
+        values: 0x5 1x10 0x10
+    alert_rule_test:
+      - alertname: GemingaDiskLost
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a, geminga_role: bookie, instance: bookie-0, disk: "1"}
+            exp_annotations:
+              summary: "a: bookie-0 has lost disk 1, and stores its ledgers on another"
+              runbook: docs/operate/alerts.md#gemingadisklost
+      - {alertname: GemingaDiskLost, eval_time: 20m, exp_alerts: []}
+
   - name: one disk hangs, and another is mostly slow
     interval: 1m
     input_series:

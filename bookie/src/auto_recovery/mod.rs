@@ -24,6 +24,7 @@ mod drain;
 mod forget;
 mod listing;
 mod news;
+mod other_copies;
 mod picture;
 mod plan;
 mod repair;
@@ -46,6 +47,7 @@ use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
 use prost::Message;
 
 pub use self::config::AutoRecoveryConfig;
+pub(crate) use self::other_copies::reason_to_keep;
 use crate::{journal::format::Bound, metrics::AutoRecoveryMetrics};
 
 /// The dependencies and settings of auto-recovery.

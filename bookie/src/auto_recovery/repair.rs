@@ -7,11 +7,11 @@
 //! complete -> unlist, if neither ledger nor listing changed since they were read
 //! ```
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 use geminga_ledger::{
-    bookie_rpc::{EntryRange, EntrySet, ListAnswer},
+    bookie_rpc::{EntryRange, EntrySet, ListAnswer, SharedBookies},
     ensemble::{Available, LedgerAge, replacements},
     metadata::{LedgerMetadata, LedgerState, Versioned},
 };
@@ -61,6 +61,14 @@ pub(crate) struct Bookies {
     pub(crate) candidates: Vec<Available>,
 }
 
+impl Bookies {
+    /// Whether the holder is read-only for lack of space (D10).
+    fn is_full(&self, holder: Option<Incarnation>) -> bool {
+        let found = self.candidates.iter().find(|found| Some(found.incarnation) == holder);
+        found.is_some_and(|found| !found.writable && !found.is_stalled())
+    }
+}
+
 /// Repairs a ledger as far as possible. Copies are made only while it is listed (A2).
 ///
 /// # Errors
@@ -76,7 +84,7 @@ pub(crate) async fn repair(
         let Some(mut listed) = read(parts, id).await? else { return Ok(Repaired::Gone) };
         let metadata = listed.ledger.value.clone();
         let finals = plan::parts(&metadata);
-        let lists = survey(parts, &metadata, &finals).await;
+        let lists = survey(&parts.bookies, parts.config.rpc_timeout, id, &finals, |_| true).await;
         let plan = plan::plan(metadata.quorum, &finals, &lists, &bookies.condemned);
         if plan.is_complete() {
             if !metadata.is_closed() {
@@ -116,7 +124,8 @@ pub(crate) async fn repair(
 pub(crate) async fn lacks_copies(parts: &AutoRecoveryParts, found: &KeyValue) -> bool {
     let Ok(ledger) = LedgerMetadata::from_key_value(found) else { return false };
     let finals = plan::parts(&ledger.value);
-    let lists = survey(parts, &ledger.value, &finals).await;
+    let lists =
+        survey(&parts.bookies, parts.config.rpc_timeout, ledger.value.id, &finals, |_| true).await;
     let plan = plan::plan(ledger.value.quorum, &finals, &lists, &BTreeSet::new());
     !plan.tasks.is_empty()
 }
@@ -156,23 +165,29 @@ async fn unlist(parts: &AutoRecoveryParts, listed: &Listed) -> Result<bool, Stor
     Ok(matches!(parts.store.txn(txn).await?, TxnOutcome::Done(_))) // a late removal does no harm (MD3)
 }
 
-/// Asks every holder of every final fragment for LIST.
-async fn survey(parts: &AutoRecoveryParts, metadata: &LedgerMetadata, finals: &[Part]) -> Lists {
+/// Asks the holders of every final fragment for LIST, if `is_asked` selects them.
+pub(super) async fn survey(
+    bookies: &SharedBookies,
+    timeout: Duration,
+    ledger: LedgerId,
+    finals: &[Part],
+    is_asked: impl Fn(Incarnation) -> bool,
+) -> Lists {
     let mut lists = Lists::new();
     for (at, part) in finals.iter().enumerate() {
         let holders = part.slots.iter().enumerate().filter_map(|(slot, h)| Some((slot, (*h)?)));
-        let asked = holders.map(|(slot, holder)| async move {
-            if part.first >= part.end {
-                return ((at, slot), Some(EntrySet::default())); // nothing to list
-            }
-            let range = EntryRange { first: part.first, last: EntryId(part.end.0 - 1) };
-            let deadline = Instant::now() + parts.config.rpc_timeout;
-            let bookie = parts.bookies.bookie(holder);
-            match bookie.list(holder, metadata.id, range, deadline).await {
-                ListAnswer::Held(held) => ((at, slot), Some(held)),
-                ListAnswer::Unknown(_) => ((at, slot), None),
-            }
-        });
+        let asked =
+            holders.filter(|(_, holder)| is_asked(*holder)).map(|(slot, holder)| async move {
+                if part.first >= part.end {
+                    return ((at, slot), Some(EntrySet::default())); // nothing to list
+                }
+                let range = EntryRange { first: part.first, last: EntryId(part.end.0 - 1) };
+                let (bookie, deadline) = (bookies.bookie(holder), Instant::now() + timeout);
+                match bookie.list(holder, ledger, range, deadline).await {
+                    ListAnswer::Held(held) => ((at, slot), Some(held)),
+                    ListAnswer::Unknown(_) => ((at, slot), None),
+                }
+            });
         lists.extend(join_all(asked).await);
     }
     lists
@@ -196,8 +211,14 @@ async fn carry_out(
     bookies: &Bookies,
 ) -> Result<Done, StoreError> {
     let metadata = listed.ledger.value.clone();
-    let target =
-        if task.replace { choose(parts, listed, part, task, bookies) } else { task.holder };
+    let source = (task.part, part);
+    let given = |e| !plan::sources(metadata.quorum, source, lists, e).is_empty();
+    let lost = || part.assigned(metadata.quorum, task.slot).filter(|e| !given(*e)).count() as u64;
+    // A full bookie cannot be refilled, so another takes its slot if one can.
+    let moves = task.replace || (bookies.is_full(task.holder) && lost() == 0);
+    let other = if moves { choose(parts, listed, part, task, bookies) } else { None };
+    let task = Task { replace: task.replace || other.is_some(), ..task };
+    let target = if task.replace { other } else { task.holder };
     let Some(to) = target else {
         tracing::info!(
             ledger_id = metadata.id.0,
@@ -206,11 +227,9 @@ async fn carry_out(
         );
         return Ok(Done::Not);
     };
-    let source = (task.part, part);
     if task.replace {
         // An absent holder may come back with an entry that no peer has, so it keeps its slot (A4).
-        let given = |e| !plan::sources(metadata.quorum, source, lists, e).is_empty();
-        let lost = part.assigned(metadata.quorum, task.slot).filter(|e| !given(*e)).count() as u64;
+        let lost = lost();
         if lost > 0 {
             return Ok(Done::Without(lost));
         }

@@ -87,7 +87,7 @@ fn pause(shared: &BookieState) -> Duration {
 pub(crate) async fn run_once(shared: &Arc<BookieState>) -> io::Result<bool> {
     let _one_at_a_time = shared.checkpointing.lock().await;
     // The bookie ends before the next checkpoint can begin.
-    attempt(shared).await.inspect_err(|error| shared.end(Some(&format!("checkpoint: {error}"))))
+    attempt(shared).await.inspect_err(|error| shared.fail(&format!("checkpoint: {error}")))
 }
 
 async fn attempt(shared: &Arc<BookieState>) -> io::Result<bool> {

@@ -185,16 +185,11 @@ fn check_entry(
             let reason = result
                 .err()
                 .map_or_else(|| "bytes of another entry".to_owned(), |damage| damage.to_string());
-            tracing::error!(
-                bookie_id = shared.config.id,
-                ledger_id = ledger.0,
-                entry_id = id.0,
-                file = row.file,
-                position = row.position,
-                reason,
-                "stored entry is damaged"
+            let (entry, reason) = (id, reason.as_str());
+            damage::found(
+                shared,
+                Damage::Entry { ledger, entry, row, is_unreadable: false, reason },
             );
-            damage::found(shared, Damage::Entry { ledger, entry: id, row, is_unreadable: false });
             Got::Unknown(Unknown::Damaged)
         }
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
@@ -209,11 +204,17 @@ fn check_entry(
             Got::Unknown(Unknown::Damaged)
         }
         Err(error) => {
-            let file = row.file;
-            tracing::error!(bookie_id = shared.config.id, ledger_id = ledger.0, entry_id = id.0, file, %error, "stored entry cannot be read");
-            let found = match shared.files.has(file) {
-                true => Damage::Entry { ledger, entry: id, row, is_unreadable: true },
-                false => Damage::MissingFile(file),
+            let (file, reason) = (row.file, &format!("it cannot be read: {error}"));
+            let found = if shared.files.has(file) {
+                Damage::Entry { ledger, entry: id, row, is_unreadable: true, reason }
+            } else {
+                tracing::error!(
+                    bookie_id = shared.config.id,
+                    ledger_id = ledger.0,
+                    file,
+                    "stored entry cannot be read: its file is missing"
+                );
+                Damage::MissingFile(file)
             };
             damage::found(shared, found);
             // Not `Damaged`: readers and recoveries skip an entry whose only copy is, and this error may pass (RD4, R3).

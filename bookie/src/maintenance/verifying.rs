@@ -198,15 +198,10 @@ fn report(shared: &BookieState, key: RowKey, failure: &Failed, read: &mut Read) 
     read.is_new |= is_new;
     read.is_unreadable |= is_unreadable;
     if is_new {
-        tracing::error!(
-            bookie_id = shared.config.id,
-            ledger_id = ledger.0,
-            entry_id = entry.0,
-            file = row.file,
-            position = row.position,
-            error = failure.error.as_ref().map(ToString::to_string),
-            "stored entry is damaged"
-        );
-        damage::found(shared, Damage::Entry { ledger, entry, row, is_unreadable });
+        let reason = &match &failure.error {
+            Some(error) => format!("it cannot be read: {error}"),
+            None => "its bytes fail their check".to_owned(),
+        };
+        damage::found(shared, Damage::Entry { ledger, entry, row, is_unreadable, reason });
     }
 }

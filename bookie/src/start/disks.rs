@@ -1,4 +1,4 @@
-//! Judges the cookies of all disks together: a bookie serves with all its disks or not at all (D14). Pure.
+//! Judges the cookies of all disks together: a bookie serves only with a directory for each (D14). Pure.
 
 use crate::cookie::{CookieError, Local};
 

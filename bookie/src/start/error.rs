@@ -41,6 +41,34 @@ pub enum StartError {
     /// The disk failed (D3).
     #[error("disk: {0}")]
     Io(#[source] io::Error),
+    /// A directory cannot be opened.
+    #[error(transparent)]
+    Directory(io::Error),
+    /// One of several disks failed, or has no readable checkpoint.
+    #[error("the start failed on disk {disk}")]
+    OnDisk { disk: usize, source: Box<Self> },
+    /// One of several disks is unusable, and is not given up yet: try again (D17).
+    #[error("{0}")]
+    WaitsForDisk(String),
+}
+
+impl StartError {
+    /// Names the disk in an error that is its fault, if the bookie has several.
+    pub(crate) fn on_disk(self, disk: usize, count: usize) -> Self {
+        match self {
+            Self::Io(_) | Self::IncarnationLost if count > 1 => {
+                Self::OnDisk { disk, source: Box::new(self) }
+            }
+            error => error,
+        }
+    }
+
+    pub(crate) fn directory(error: io::Error) -> Self {
+        match Self::from(error) {
+            Self::Io(error) => Self::Directory(error),
+            error => error,
+        }
+    }
 }
 
 impl From<io::Error> for StartError {

@@ -14,7 +14,8 @@ use crate::{
     cookie,
     cookie::{CookieError, DiskPosition, Identity, Local, Replace},
     crash_points::{CrashPoint, CrashPoints},
-    journal::format::GroupBuilder,
+    disk_epoch,
+    journal::format::{Bound, GroupBuilder},
     storage_files::{
         checkpoint,
         checkpoint::{BY_FILE, Checkpoint, FileInfo, INDEXED, Mark},
@@ -98,6 +99,31 @@ pub(super) async fn join(
     let next = Cluster { generation: next, restore: parts.random.uuid(), ..cluster.clone() };
     parts.store.txn(next.replace(found.as_ref())).await?;
     Err(StartError::Store(format!("the restored cluster becomes generation {}", next.generation)))
+}
+
+/// Refuses the directory of a disk that was given up. Tells a restored store of the substitutes that are newer than its backup (D17).
+pub(super) async fn confirm_epochs(
+    disks: &[BookieParts],
+    deadline: Instant,
+) -> Result<(), StartError> {
+    let [BookieParts { store, config, .. }, _, ..] = disks else { return Ok(()) };
+    let read = with_retries(deadline, "the cookie", || cookie::read_store(store, &config.id));
+    let Some(cookie) = read.await? else { return Ok(()) };
+    let (mut epochs, mut is_newer) = (Vec::<u64>::new(), false);
+    for (disk, parts) in disks.iter().enumerate() {
+        let directory = parts.disk.clone();
+        let epoch = parts.read_io.run(move || disk_epoch::read(&*directory)).await?;
+        let required = disk_epoch::required(&cookie, disk);
+        if epoch < required {
+            return Err(CookieError::DiskLost { disk, why: cookie::GIVEN_UP.to_owned() }.into());
+        }
+        is_newer |= epoch > required;
+        epochs.push(epoch);
+    }
+    if is_newer {
+        disk_epoch::store(store, &cookie, epochs).await?;
+    }
+    Ok(())
 }
 
 /// Finds out which incarnation the directories are; formats them if they are new (D7).
@@ -185,7 +211,8 @@ pub(super) async fn identify(
                 (parts.disk.clone(), parts.crash_points.clone(), parts.config.clone());
             let (cluster, identity) = (cluster.clone(), identity.clone());
             let formatted = parts.read_io.run(move || {
-                format_directory(&disk, &crash, &config, &cluster, &identity, position)
+                let first = FirstGroup { number: 1, limbo: None };
+                format_directory(&disk, &crash, &config, &cluster, &identity, position, first)
             });
             formatted.await?;
         }
@@ -233,15 +260,24 @@ async fn until_gone(
     }
 }
 
+/// The start of a new directory's journal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstGroup {
+    pub(crate) number: u64,
+    /// Set if the directory takes the place of one that had entries.
+    pub(crate) limbo: Option<Bound>,
+}
+
 /// Writes the files that a directory needs before its cookie becomes valid: provisional cookie, first journal file, checkpoints and
 /// reserve.
-fn format_directory(
+pub(crate) fn format_directory(
     disk: &SharedDisk,
     crash: &CrashPoints,
     config: &BookieConfig,
     cluster: &Cluster,
     identity: &Identity,
     position: DiskPosition,
+    FirstGroup { number: start, limbo }: FirstGroup,
 ) -> io::Result<()> {
     cookie::write_provisional(&**disk, crash, cluster, &config.id, identity, position)?;
     let files = Files::open(
@@ -252,16 +288,18 @@ fn format_directory(
         config.disk.read_only_at,
     )?;
     let (number, file) = files.take(Purpose::Normal)?;
-    let group = GroupBuilder::new(BlockBuffer::default()).finish(&identity.nonce, number, 1, 1);
+    let group =
+        GroupBuilder::new(BlockBuffer::default()).finish(&identity.nonce, number, start, start);
     file.write_all_at(&group, 0)?;
     file.sync()?;
     crash.pass(CrashPoint::FormatJournalSynced)?;
-    let info = FileInfo { first: 1, last: 1, ..FileInfo::default() };
+    let info = FileInfo { first: start, last: start, ..FileInfo::default() };
     let by_file = cluster.feature_level >= Feature::RowsByFile.level();
     let first = Checkpoint {
         format: if by_file { BY_FILE } else { INDEXED },
         sequence: 1,
-        mark: Mark { number: 1, file: number, position: 0 },
+        mark: Mark { number: start, file: number, position: 0 },
+        limbo,
         files: vec![(number, info)],
         next_file: number + 1,
         ..Checkpoint::default()

@@ -79,6 +79,12 @@ impl Cluster {
 
     async fn start_in(&mut self, number: u32, world: World) -> Result<(), StartError> {
         let bookie = world.start().await?;
+        self.attach(number, world, bookie);
+        Ok(())
+    }
+
+    /// Connects a running bookie to the others, and starts its auto-recovery.
+    pub(super) fn attach(&mut self, number: u32, world: World, bookie: Bookie) {
         self.loopback.attach(bookie.incarnation(), Arc::new(bookie.clone()));
         let tasks = Tasks::new(format!("auto-recovery b{number}"));
         let metrics = AutoRecoveryMetrics::default();
@@ -98,7 +104,6 @@ impl Cluster {
         }
         .start();
         self.nodes.insert(number, Node { world, bookie, tasks, metrics });
-        Ok(())
     }
 
     /// As `kill -9` of the process.

@@ -20,6 +20,7 @@ mod full_disk;
 mod garbage;
 mod harness;
 mod large_repairs;
+mod lost_disks;
 mod maintenance;
 mod maintenance_faults;
 mod meanwhile;

@@ -351,6 +351,15 @@ groups:
             completes no sync, and accepts no new messages
           runbook: docs/operate/alerts.md#gemingadiskstalled
 
+      - alert: GemingaDiskLost
+        expr: geminga_bookie_disk_lost{geminga_cluster=~".*"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} has lost disk {{ $labels.disk }}, and stores its ledgers on another
+          runbook: docs/operate/alerts.md#gemingadisklost
+
       # A disk that is often slow recovers in between.
       - alert: GemingaDiskSlow
         expr: avg_over_time(geminga_bookie_disk_slow{geminga_cluster=~".*"}[10m]) > 0.5
