@@ -152,6 +152,18 @@ pub(crate) async fn change(
 /// Resolves when no broker routes by a version below the one that this broker has now: each other router has confirmed it, or its
 /// lease is over. Cancel-safe.
 pub(crate) async fn until_applied(shared: &SharedContext) {
+    await_routers(shared, false).await;
+}
+
+/// As [`until_applied`], for the copy of a namespace on standby. It does not wait for a broker that has lost its registration.
+///
+/// That broker may still run, with a lease. But it routes nothing while it knows the namespace to be on standby, and once it sees
+/// the next phase it needs a new lease (`replica`). Registered brokers are asked, since those of earlier releases keep their lease.
+pub(crate) async fn until_copy_applied(shared: &SharedContext) {
+    await_routers(shared, true).await;
+}
+
+async fn await_routers(shared: &SharedContext, skips_unregistered: bool) {
     let replica = &shared.replica;
     let (version, others) = {
         let state = replica.state.read();
@@ -169,18 +181,33 @@ pub(crate) async fn until_applied(shared: &SharedContext) {
         };
         (version, others.map(with_deadline).collect::<Vec<_>>())
     };
-    let waits: Vec<_> = others
-        .into_iter()
-        .map(|(router, deadline)| Box::pin(await_router(shared, router, version, deadline)))
-        .collect();
-    join_all(waits).await;
-    let mut state = replica.state.write();
-    state.applied = state.applied.max(version);
+    let mut waits = Vec::new();
+    for (router, deadline) in others {
+        waits.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = until_unregistered(shared, &router), if skips_unregistered => false,
+                () = await_router(shared, &router, version, deadline) => true,
+            }
+        }));
+    }
+    let is_applied = !join_all(waits).await.contains(&false);
+    if is_applied {
+        let mut state = replica.state.write();
+        state.applied = state.applied.max(version);
+    }
+}
+
+async fn until_unregistered(shared: &SharedContext, router: &Router) {
+    let [_, mut brokers] = shared.core.placement_changes();
+    while shared.core.is_registered(&router.broker, &router.instance)
+        && brokers.changed().await.is_ok()
+    {}
 }
 
 async fn await_router(
     shared: &SharedContext,
-    router: Router,
+    router: &Router,
     version: Revision,
     deadline: Instant,
 ) {

@@ -7,12 +7,12 @@ use geminga_core::{Refusal, extension::CoreAccess};
 use geminga_proto::names::NamespaceName;
 use geminga_standby::StandbyService;
 use geminga_subscriptions::{QueueAccess, Subscriptions};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     metrics::ExchangeMetrics,
     pending::Lanes,
-    replica::{Lease, Replica, outdated},
+    replica::{Lease, LeaseRequest, Replica, State, outdated},
     topology::Topology,
 };
 
@@ -49,6 +49,18 @@ impl Context {
         }
     }
 
+    /// Call it before the request is sent.
+    pub(crate) fn lease_request(&self) -> LeaseRequest {
+        let pairings = self.services.standby.cached_pairings().all();
+        let phases = pairings.into_iter().map(|(name, pairing)| (name, pairing.phase)).collect();
+        LeaseRequest { sent: Instant::now(), phases }
+    }
+
+    fn lease_for(&self, state: &State, namespace: &NamespaceName) -> Option<Lease> {
+        let pairing = self.services.standby.cached_pairings().get(namespace);
+        self.replica.lease_for(state, namespace, pairing.map_or(0, |pairing| pairing.phase))
+    }
+
     /// Counts the result if it is a refusal.
     pub(crate) fn counted<T>(&self, result: Result<T, Refusal>) -> Result<T, Refusal> {
         result.inspect_err(|refusal| self.core.count_refusal(refusal))
@@ -77,23 +89,23 @@ pub(crate) async fn read_under<T>(
     look: impl FnOnce(&Topology) -> Result<T, Refusal>,
 ) -> Result<(T, Lease), Refusal> {
     let replica = &shared.replica;
-    let held = replica.lease_in(&replica.state.read());
+    let held = shared.lease_for(&replica.state.read(), namespace);
     let held = match held {
         Some(held) => held,
-        None => Box::pin(await_lease(shared)).await?,
+        None => Box::pin(await_lease(shared, namespace)).await?,
     };
     let state = replica.state.read();
     let found = look(state.topology(namespace)?)?;
     Ok((found, held))
 }
 
-async fn await_lease(shared: &SharedContext) -> Result<Lease, Refusal> {
+async fn await_lease(shared: &SharedContext, namespace: &NamespaceName) -> Result<Lease, Refusal> {
     shared.services.queues.require_queues().await?;
     shared.start_routing();
     let replica = &shared.replica;
-    let granted = replica.until(|state| replica.lease_in(state).is_some());
+    let granted = replica.until(|state| shared.lease_for(state, namespace).is_some());
     timeout(shared.core.config().limits.unary_deadline, granted).await.map_err(|_| outdated())?;
-    let held = replica.lease_in(&replica.state.read());
+    let held = shared.lease_for(&replica.state.read(), namespace);
     Ok(held.unwrap_or(Lease::Brokers))
 }
 

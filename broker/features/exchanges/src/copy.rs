@@ -19,7 +19,7 @@ use prost::Message;
 use tokio::time::timeout;
 
 use crate::{
-    changes::until_applied,
+    changes::until_copy_applied,
     context::{SharedContext, lease, read},
     replica::outdated,
 };
@@ -78,7 +78,7 @@ fn keys_per_txn(ops: &[Op]) -> usize {
     (TXN_BYTES_MAX / 2 / sizes.fold(1, usize::max)).clamp(1, KEYS_MAX)
 }
 
-/// Returns the number of changed keys, once every broker routes by them.
+/// Returns the number of changed keys, once no broker would route without them in a later phase.
 pub(crate) async fn copy_namespace(
     shared: &SharedContext,
     fence: &CopyFence,
@@ -101,7 +101,7 @@ pub(crate) async fn copy_namespace(
     let version = routers(shared).await?.mod_revision;
     let seen = shared.replica.until(|state| state.has_version(version));
     timeout(lease(shared), seen).await.map_err(|_| outdated())?;
-    until_applied(shared).await;
+    until_copy_applied(shared).await;
     Ok(changes)
 }
 

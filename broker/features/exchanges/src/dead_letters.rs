@@ -38,6 +38,8 @@ pub(crate) async fn route(
     letters: DeadLetterBatch,
 ) -> Result<DeadLetterRoutes, Refusal> {
     let topic = letters.topic.clone();
+    // The segment may have learned of a switch before this broker, whose lease is then of the earlier phase.
+    shared.services.standby.cached_pairings().check_writable(topic.namespace())?;
     let (routes, dropped) = choose_queues(shared, letters).await?;
     if dropped > 0 {
         tracing::debug!(%topic, dropped, "dead letters reached no queue, or would go round for ever; they are dropped");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use geminga_core::Refusal;
 use geminga_metadata::{Revision, Txn, keys};
 use geminga_proto::storage::v1::amqp_routers::Router;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::{
     changes::write,
@@ -20,12 +20,19 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) async fn keep_lease(shared: SharedContext) {
     let (replica, lease) = (&shared.replica, lease(&shared));
     replica.until(|state| state.version.is_some()).await;
+    let mut pairings = shared.services.standby.cached_pairings().changes();
     loop {
+        pairings.mark_unchanged();
         let renewed = timeout(lease / 2, Box::pin(renew(&shared))).await;
         match renewed.unwrap_or_else(|_| Err(outdated())) {
             Ok(()) => {
                 let is_lost = replica.until(|state| !state.has_left && !replica.is_current(state));
-                let _or_due = timeout(lease / 4, is_lost).await;
+                tokio::select! {
+                    biased;
+                    () = is_lost => {}
+                    Ok(()) = pairings.changed() => {}
+                    () = sleep(lease / 4) => {}
+                }
             }
             Err(refusal) => {
                 tracing::debug!(%refusal, "failed to renew the AMQP routing lease; will retry");
@@ -42,12 +49,11 @@ async fn renew(shared: &SharedContext) -> Result<(), Refusal> {
     if !is_router {
         join(shared).await?;
     }
-    let sent = Instant::now();
+    let request = shared.lease_request();
     let (_, found) = shared.core.store().get(&keys::amqp_routers()).await?;
     let version = found.map_or(Revision(0), |found| found.mod_revision);
     replica.until(|state| state.has_version(version)).await;
-    let is_renewed =
-        replica.extend_lease(lease(shared), sent, |state| &mut state.store_lease_until);
+    let is_renewed = replica.extend_lease(lease(shared), request, |state| &mut state.store_lease);
     if is_renewed { Ok(()) } else { Err(outdated()) }
 }
 

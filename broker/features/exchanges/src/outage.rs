@@ -7,7 +7,7 @@ use futures::future::join_all;
 use geminga_core::Refusal;
 use geminga_metadata::Revision;
 use geminga_proto::internal::v1::AwaitTopologyRequest;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::{
     context::{SharedContext, lease},
@@ -18,7 +18,8 @@ use crate::{
 pub(crate) async fn renew_by_brokers(shared: &SharedContext) {
     let replica = &shared.replica;
     let mut others = shared.core.registered_brokers();
-    let (version, sent) = {
+    let request = shared.lease_request();
+    let version = {
         let state = replica.state.read();
         let Some((version, _)) = state.version.filter(|_| state.is_router(&replica.instance))
         else {
@@ -26,18 +27,18 @@ pub(crate) async fn renew_by_brokers(shared: &SharedContext) {
         };
         let routers = state.routers.iter().filter(|router| !router.evicted);
         others.extend(routers.map(|router| (router.instance.clone(), router.address.clone())));
-        (version.0, Instant::now())
+        version.0
     };
     others.remove(&replica.instance);
     let mut asked = Vec::new();
     for (instance, address) in &others {
-        let request =
+        let check =
             AwaitTopologyRequest { instance: instance.clone(), version, checks_latest: true };
-        asked.push(shared.core.await_topology(address, request));
+        asked.push(shared.core.await_topology(address, check));
     }
     let answers = timeout(lease(shared) / 5, join_all(asked)).await;
     if answers.is_ok_and(|answers| answers.iter().all(Result::is_ok)) {
-        replica.extend_lease(lease(shared), sent, |state| &mut state.brokers_lease_until);
+        replica.extend_lease(lease(shared), request, |state| &mut state.brokers_lease);
     }
 }
 

@@ -3,6 +3,9 @@
 //! A broker registers as a router, and reads the topology's version at intervals. Once its copy has that version, it may route for
 //! a little less than a lease, counted from the moment at which it sent the read. So a router that has missed a change stops by
 //! itself within a lease of that change, and `changes` need wait no longer for it. Without the store it asks the other brokers (`outage`).
+//!
+//! A lease covers a mirrored namespace only in the phase that the broker knew before it asked. A switch commits after its last copy of
+//! the topology, so a lease that is asked for in the new phase comes with that copy, even if nobody could tell this broker about it.
 
 use std::{
     collections::BTreeMap,
@@ -46,6 +49,20 @@ pub(crate) enum Lease {
     Brokers,
 }
 
+/// A request for a lease, as it was sent.
+#[derive(Debug)]
+pub(crate) struct LeaseRequest {
+    pub sent: Instant,
+    /// The phases of the mirrored namespaces that this broker knew then.
+    pub phases: BTreeMap<NamespaceName, u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct GrantedLease {
+    until: Instant,
+    phases: BTreeMap<NamespaceName, u64>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Replica {
     /// This run of the broker.
@@ -74,8 +91,8 @@ pub(crate) struct State {
     /// When the eviction of a router arrived here, by its instance.
     pub evicted_at: BTreeMap<Bytes, Instant>,
     pub topologies: BTreeMap<NamespaceName, Topology>,
-    pub store_lease_until: Option<Instant>,
-    pub brokers_lease_until: Option<Instant>,
+    pub store_lease: Option<GrantedLease>,
+    pub brokers_lease: Option<GrantedLease>,
     /// The latest version that another broker has waited for here.
     pub announced: Revision,
     /// No broker routes by a version below this one.
@@ -237,38 +254,48 @@ impl Replica {
         self.is_started.load(Ordering::Relaxed)
     }
 
-    /// With a lease, the copy has every change that was answered.
-    pub(crate) fn lease_in(&self, state: &State) -> Option<Lease> {
+    /// With a lease, the copy has every change of the namespace that was answered, or copied before this phase.
+    pub(crate) fn lease_for(
+        &self,
+        state: &State,
+        namespace: &NamespaceName,
+        phase: u64,
+    ) -> Option<Lease> {
+        self.lease_if(state, |lease| lease.phases.get(namespace).copied().unwrap_or(0) == phase)
+    }
+
+    fn lease_if(&self, state: &State, covers: impl Fn(&GrantedLease) -> bool) -> Option<Lease> {
         let now = Instant::now();
-        let lasts = |until: Option<Instant>| until.is_some_and(|until| now < until);
+        let lasts =
+            |lease: Option<&GrantedLease>| lease.is_some_and(|it| now < it.until && covers(it));
         if state.has_left || !state.is_router(&self.instance) {
             None
-        } else if lasts(state.store_lease_until) {
+        } else if lasts(state.store_lease.as_ref()) {
             Some(Lease::Store)
         } else {
-            (lasts(state.brokers_lease_until) && state.has_version(state.announced))
+            (lasts(state.brokers_lease.as_ref()) && state.has_version(state.announced))
                 .then_some(Lease::Brokers)
         }
     }
 
     /// Whether it has a lease from the store.
     pub(crate) fn is_current(&self, state: &State) -> bool {
-        self.lease_in(state) == Some(Lease::Store)
+        self.lease_if(state, |_| true) == Some(Lease::Store)
     }
 
-    /// Sets the end of a lease that was asked for at `sent`. False if this broker is no router.
+    /// Takes a lease that was granted. False if this broker is no router.
     pub(crate) fn extend_lease(
         &self,
         lease: Duration,
-        sent: Instant,
-        end: fn(&mut State) -> &mut Option<Instant>,
+        LeaseRequest { sent, phases }: LeaseRequest,
+        place: fn(&mut State) -> &mut Option<GrantedLease>,
     ) -> bool {
         let mut state = self.state.write();
         // The copy is at least as new as the answer, so any eviction that it does not show came after `sent`.
         if !state.is_router(&self.instance) {
             return false;
         }
-        *end(&mut state) = Some(sent + lease * 4 / 5);
+        *place(&mut state) = Some(GrantedLease { until: sent + lease * 4 / 5, phases });
         drop(state);
         self.changed.send_replace(());
         true

@@ -5,11 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use geminga_broker::{BrokerConfig, amqp::RoutingOutcome};
-use geminga_metadata::{LeaseId, MetadataStore, Op, Txn, keys};
+use geminga_core::extension::{CoreExtension, DeadLetterBatch};
+use geminga_metadata::{FaultPlan, LeaseId, MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     inbox::InboxAddress,
-    names::NamespaceName,
-    storage::v1::{AmqpRouters, Broker, amqp_routers::Router},
+    names::{NamespaceName, SubscriptionName, TopicName},
+    reason::Reason,
+    storage::v1::{AmqpRouters, Broker, NamespaceValue, Pairing, amqp_routers::Router},
 };
 use prost::Message;
 use tokio::{net::TcpListener, time::timeout};
@@ -228,4 +230,50 @@ async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat
         bodies(&receive(cluster.broker(), &host, "q", 4).await),
         ["0", "first", "plain", "body"]
     );
+}
+
+/// Stores the namespace's pairing, and waits until this broker has seen it.
+async fn turn(cluster: &Cluster, broker: &geminga_broker::Broker, pairing: Pairing) {
+    let namespace = NamespaceName::parse(NAMESPACE).expect("a name");
+    let key = keys::namespace(&namespace);
+    let stored = cluster.store.get(&key).await.expect("read").1.expect("it exists");
+    let mut value = NamespaceValue::decode(stored.value).expect("sound");
+    value.pairing = Some(pairing);
+    cluster.store.txn(Txn::new().then(Op::put(key, value.encode_to_vec()))).await.expect("stored");
+    let pairings = broker.features().standby.cached_pairings();
+    eventually("it has seen the pairing", async || pairings.get(&namespace).is_some()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_drops_no_message_under_a_lease_from_before_a_switch() {
+    let cluster = Cluster::start_with(long).await;
+    let store = cluster.own_store();
+    let (broker, _segments) =
+        cluster.broker_behind("broker-1", &store, |settings| long(&mut settings.broker)).await;
+    let host = connect(&broker).await;
+    assert_eq!(publish(&host, "amq.direct", "k").await, RoutingOutcome::Unroutable);
+    // Its watches go on, but only the other broker can grant a new lease.
+    store.set_plan(FaultPlan { unavailable: 1.0, ..FaultPlan::default() });
+    turn(&cluster, &broker, Pairing { phase: 2, ..Pairing::default() }).await;
+    assert_eq!(publish(&host, "amq.direct", "k").await, RoutingOutcome::MaybeUnroutable);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_wait_until_their_broker_has_seen_the_switch() {
+    let cluster = Cluster::start_with(long).await;
+    let (broker, topic) = (cluster.broker(), format!("{NAMESPACE}/q"));
+    connect(broker).await.declare_queue(durable("q", &[])).await.expect("declared");
+    let (id, name) =
+        (cluster.topic_id(&topic).await, SubscriptionName::parse("amqp").expect("a name"));
+    let access = broker.access();
+    eventually("it is cached", async || access.cached_subscription(id, &name).is_some()).await;
+    let letters = DeadLetterBatch {
+        topic: TopicName::parse(&topic).expect("a name"),
+        subscription: access.cached_subscription(id, &name).expect("cached"),
+        producer: "letters".into(),
+        letters: Vec::new(),
+    };
+    turn(&cluster, broker, Pairing { phase: 1, is_standby: true, ..Pairing::default() }).await;
+    let routes = broker.exchanges().route_letters(letters).await;
+    assert_eq!(routes.err().map(|refusal| refusal.reason), Some(Reason::Standby));
 }
