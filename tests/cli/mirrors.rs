@@ -1,9 +1,17 @@
 //! `geminga mirror`, with another standalone or its Kafka listener as the source. tests/kafka has Apache Kafka.
 
-use std::{thread, time::Duration};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
 
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, copy},
+    net::{TcpListener, TcpStream},
+    time::Instant,
+};
 
 use crate::harness::{Standalone, TIMEOUT, json_lines, text};
 
@@ -176,4 +184,64 @@ fn two_clusters_switch_force_and_fail_back_and_keep_every_message() {
         assert_eq!(answer(&west, "mirror tail dr --republish")[0]["republished"], 1);
     }
     assert_eq!(ok(&west, "consume orders -s billing --exit-when-empty"), "two\nthree\nuncopied\n");
+}
+
+/// Stands for one broker of the cluster at `server`. The first one that gets a request about the mirror `dr` passes it on, and crashes.
+async fn serve_as_broker(listener: TcpListener, server: &str, has_crashed: &AtomicBool) {
+    loop {
+        let (mut client, _) = listener.accept().await.expect("accepted");
+        let mut server = TcpStream::connect(server).await.expect("connected");
+        let ((mut requests, mut to_client), (mut answers, mut to_server)) =
+            (client.split(), server.split());
+        let forward = async {
+            let (mut seen, mut buffer) = (Vec::<u8>::new(), [0; 4_096]);
+            while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+                to_server.write_all(&buffer[..length]).await.expect("written");
+                seen.extend(&buffer[..length]);
+                let names_mirror = seen.windows(4).any(|field| field == b"\x0a\x02dr");
+                if names_mirror && !has_crashed.swap(true, Ordering::Relaxed) {
+                    return true;
+                }
+            }
+            false
+        };
+        tokio::select! {
+            biased;
+            crashes = forward => if crashes { return },
+            _ = copy(&mut answers, &mut to_client) => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_switch_goes_on_at_the_other_address_when_its_broker_crashes() {
+    let data = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    let [east, west] = data.each_ref().map(|data| Standalone::start(data.path(), 1));
+    east.ok(&words("topic create orders --segments 1"));
+    for (cluster, other) in [(&west, &east), (&east, &west)] {
+        let line = format!("mirror create dr --source {} --namespace default", other.server);
+        cluster.ok(&words(&line));
+    }
+    let bind = async || TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (first, second, has_crashed) = (bind().await, bind().await, AtomicBool::new(false));
+    let urls = [&first, &second].map(|it| format!("http://{}", it.local_addr().expect("bound")));
+    let mut command = west.client(&words("mirror switch dr -o json"));
+    command.env("GEMINGA_SERVER", urls.join(","));
+    let (address, mut command) =
+        (west.server.replace("http://", ""), tokio::process::Command::from(command));
+    let brokers = async {
+        tokio::join!(
+            biased;
+            serve_as_broker(first, &address, &has_crashed),
+            serve_as_broker(second, &address, &has_crashed)
+        )
+    };
+    let output = tokio::select! {
+        biased;
+        output = command.output() => output.expect("it ends"),
+        _ = brokers => panic!("both have crashed"),
+    };
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert!(has_crashed.load(Ordering::Relaxed));
+    reaches(&west, "writable");
 }

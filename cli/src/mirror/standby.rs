@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use geminga_client::{Admin, topic_name};
+use geminga_client::{Admin, Error, topic_name};
 use geminga_proto::admin::v1 as pb;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::view::given;
 use crate::{Code, Failure, Format, Global, args, confirm::confirm, consume::print_topic, output};
 
 const TAIL: [&str; 4] = ["topic", "saved_in", "messages", "republished"];
 const WITH_YES: &str = "repeat the command with --yes";
+/// A command whose broker is lost looks for another one for this long.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct SwitchArgs {
@@ -73,7 +76,7 @@ pub(super) async fn switch(admin: &Admin, args: SwitchArgs, format: Format) -> R
         pb::SwitchMirrorRequest { name, abort_transactions, cancel, only_wait: false };
     let began = Instant::now();
     let report = loop {
-        let report = admin.switch_mirror(request.clone()).await?;
+        let report = at_any_broker(|| admin.switch_mirror(request.clone())).await?;
         request.only_wait = true;
         if report.done || !keeps_waiting(&report.waiting_for, began, wait) {
             break report;
@@ -128,7 +131,7 @@ pub(super) async fn fail_back(
     confirm(yes, &question, WITH_YES)?;
     let began = Instant::now();
     let report = loop {
-        let report = admin.fail_back_mirror(request.clone()).await?;
+        let report = at_any_broker(|| admin.fail_back_mirror(request.clone())).await?;
         request.only_wait = true;
         if report.done || !keeps_waiting(&report.waiting_for, began, wait) {
             break report;
@@ -163,7 +166,7 @@ pub(super) async fn tail(admin: &Admin, args: TailArgs, global: &Global) -> Resu
         confirm(yes, &question, WITH_YES)?;
         request.republish = true;
         loop {
-            found = admin.mirror_tail(request.clone()).await?;
+            found = at_any_broker(|| admin.mirror_tail(request.clone())).await?;
             if found.done {
                 break;
             }
@@ -171,6 +174,31 @@ pub(super) async fn tail(admin: &Admin, args: TailArgs, global: &Global) -> Resu
         }
     }
     output::list(global.output, &TAIL, found.tails.iter().map(tail_row))
+}
+
+/// Repeats a call whose broker was lost. It must be one whose progress is stored in the cluster, so that any broker continues it.
+async fn at_any_broker<T, F>(call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut lost_at = None;
+    loop {
+        let began = Instant::now();
+        let error = match call().await {
+            Err(error @ Error::Unavailable(_)) => error,
+            answer => return answer,
+        };
+        if lost_at.is_none() {
+            output::note(&format!("{error}; trying again"));
+        }
+        // The attempt that a silent address has held up is not the last one.
+        if began.saturating_duration_since(*lost_at.get_or_insert_with(Instant::now))
+            >= RECONNECT_WITHIN
+        {
+            return Err(error);
+        }
+        sleep(RECONNECT_PAUSE).await;
+    }
 }
 
 /// Reports the step under way. Each call waits at the server, so the caller needs no pause.
