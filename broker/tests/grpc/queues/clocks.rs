@@ -1,8 +1,14 @@
-//! A TTL counts the time that has passed, and not the jumps of the broker's clock.
+//! A TTL counts the time that has passed, and not the jumps of the broker's clock. A delay follows that clock.
 
 use std::{sync::Arc, time::Duration};
 
-use geminga_runtime::clock::{Clock, ManualClock, SystemClock};
+use geminga_messages::OutgoingMessage;
+use geminga_metadata::{MetadataStore, keys};
+use geminga_proto::{ids::SegmentId, names::TopicName, storage::v1::ListValue};
+use geminga_runtime::clock::{Clock, ManualClock, SystemClock, Timestamp};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::Instant;
 
 use super::{
     unloaded::{eager, unloaded, with_ttl},
@@ -69,4 +75,52 @@ async fn a_ttl_that_ran_out_during_an_outage_is_over_at_the_start() {
     cluster.start_broker(|settings| configure(&clock, settings)).await;
     let client = cluster.client().await;
     eventually("they are dead letters", async || lag(&client).await.dead_letters == Some(3)).await;
+}
+
+/// The clock of a machine that can be suspended, so that its broker has run for long.
+#[derive(Debug)]
+struct Machine {
+    wall: ManualClock,
+    began: Instant,
+    suspended: Mutex<Duration>,
+}
+
+impl Clock for Machine {
+    fn now(&self) -> Timestamp {
+        self.wall.now().plus(*self.suspended.lock())
+    }
+
+    fn passed(&self) -> Option<Duration> {
+        Some(self.began.elapsed() + *self.suspended.lock())
+    }
+}
+
+#[tokio::test]
+async fn a_scheduled_message_of_an_unloaded_segment_is_due_once_a_slow_clock_is_corrected() {
+    const UPTIME_MS: u64 = 7_200_000;
+    let wall = ManualClock::new(SystemClock.now());
+    wall.jump(-UPTIME_MS.cast_signed() - JUMP_MS);
+    let machine = Arc::new(Machine { wall, began: Instant::now(), suspended: Mutex::default() });
+    let cluster = Cluster::start_as(|settings| {
+        eager(settings);
+        settings.clock = machine.clone();
+    })
+    .await;
+    *machine.suspended.lock() = Duration::from_millis(UPTIME_MS);
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let (features, name) = (cluster.broker().features(), TopicName::parse(TOPIC).expect("a name"));
+    let deliver_at_ms = Some(SystemClock.now().0 + 5_000);
+    let message = OutgoingMessage::from(Message { deliver_at_ms, ..numbered(0..1).remove(0) });
+    let session = features.standby.mirror_session();
+    features.messages.schedule(&session, &name, None, vec![message]).await.expect("scheduled");
+    let log = SegmentId { topic: cluster.topic_id(TOPIC).await.scheduled_log(), segment: 0 };
+    eventually("its log is unloaded with a timer", async || {
+        let (_, list) = cluster.store.get(&keys::segment_list(log)).await.expect("read");
+        let summary = list.and_then(|list| ListValue::decode(list.value).ok()?.summary);
+        summary.is_some_and(|it| it.timer_ms.is_some())
+    })
+    .await;
+    machine.wall.jump(JUMP_MS);
+    eventually("it is published", async || client.committed(TOPIC, 0).await.0 == [0]).await;
 }

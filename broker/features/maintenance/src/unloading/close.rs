@@ -13,7 +13,7 @@ use geminga_runtime::boxed;
 use geminga_subscriptions::{durable::forget_consumers, has_later_settings};
 use tokio::time::{Instant, timeout};
 
-use super::{now_ms, policies_hash};
+use super::{now_ms, policies_hash, schedule_by_wall_clock};
 
 /// A segment whose timer is nearer stays loaded.
 const TIMER_MS_MIN: u64 = 3 * TIMER_LEAD_MS;
@@ -39,6 +39,7 @@ pub(super) async fn unload(context: &BrokerContext, id: SegmentId, used_at: Inst
         return false;
     }
     let copy_again_in = copy_cursors(context, &segment).await.err();
+    let clock_changes = segment.ledger().time().changes();
     let tenure = ownership.tenure(id.bundle(context.catalog.bundles()));
     let (Some(tenure), Some(mut summary)) = (tenure, summary_if_idle(context, &segment)) else {
         return false;
@@ -49,7 +50,8 @@ pub(super) async fn unload(context: &BrokerContext, id: SegmentId, used_at: Inst
         unordered: Some(segment.unordered_clients().clone()),
         ..UnloadedSegment::new(segment.topic().clone(), None, tenure)
     };
-    ownership.unload_idle(&segment, used_at, close(context, &segment, summary, unloaded)).await
+    let closed = close(context, &segment, summary, unloaded, clock_changes);
+    ownership.unload_idle(&segment, used_at, closed).await
 }
 
 /// Backups copy the cursors of loaded segments only.
@@ -146,15 +148,21 @@ fn summary_if_idle(context: &BrokerContext, segment: &Segment) -> Option<Segment
     timer_ms.is_none_or(|at_ms| at_ms >= now_ms + TIMER_MS_MIN).then_some(summary)
 }
 
+/// `clock_changes` is from before the summary was made.
 async fn close(
     context: &BrokerContext,
     segment: &Segment,
     mut summary: SegmentSummary,
     unloaded: UnloadedSegment,
+    clock_changes: u64,
 ) {
     let (id, ledger) = (segment.id(), segment.ledger());
     let remember = |summary: Option<SegmentSummary>| {
-        context.ownership.unloaded().insert(id, UnloadedSegment { summary, ..unloaded.clone() });
+        let known = UnloadedSegment { summary, ..unloaded.clone() };
+        context.ownership.unloaded().insert(id, known.clone());
+        if ledger.time().changes() != clock_changes {
+            schedule_by_wall_clock(context, id, &known);
+        }
     };
     // This one is reported meanwhile, and stays if the close takes too long.
     let mut provisional = summary.clone();

@@ -17,6 +17,7 @@ mod wake;
 use std::sync::Arc;
 
 use geminga_core::context::BrokerContext;
+use geminga_ownership::{LoadReason, TIMER_LEAD_MS, UnloadedSegment};
 use geminga_proto::{
     ids::SegmentId,
     key_hash::key_hash,
@@ -61,6 +62,17 @@ pub fn current_cursor(
 /// The times of summaries are on the clock that stamps messages.
 fn now_ms(context: &BrokerContext) -> u64 {
     context.ownership.managed().time().now_ms()
+}
+
+/// A timer may be a delay, which goes by the wall clock. So while that is ahead of the clock that stamps messages, a timer from
+/// before the jump, or from another broker, is due when either clock shows its time. The load then finds the right time.
+fn schedule_by_wall_clock(context: &BrokerContext, id: SegmentId, segment: &UnloadedSegment) {
+    let Some(timer_ms) = segment.summary.as_ref().and_then(|it| it.timer_ms) else { return };
+    let at_ms = context.ownership.managed().time().reading().no_later_than_wall(timer_ms);
+    if at_ms < timer_ms {
+        let unloaded = context.ownership.unloaded();
+        unloaded.schedule(id, LoadReason::Timer, at_ms.saturating_sub(TIMER_LEAD_MS));
+    }
 }
 
 /// A hash of the policies that a namespace's topics inherit, without the rates and counts, which give an idle segment no work.

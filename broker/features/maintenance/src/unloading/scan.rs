@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{now_ms, policies_hash};
+use super::{now_ms, policies_hash, schedule_by_wall_clock};
 
 const TIMERS_PAUSE: Duration = Duration::from_millis(500);
 /// The other topics are scanned this often in `unasked_interval`.
@@ -170,6 +170,7 @@ impl Scan<'_> {
         }
         let segment = UnloadedSegment::new(topic, summary, tenure);
         if let Some(known) = ownership.note_unloaded(id, segment, read_at) {
+            schedule_by_wall_clock(self.context, id, &known);
             self.check(id, &known);
         }
     }

@@ -9,7 +9,7 @@ use geminga_proto::names::TenantName;
 use geminga_runtime::boxed;
 use tokio::{task::coop::consume_budget, time::sleep};
 
-use super::{now_ms, scan::store_pause};
+use super::{now_ms, scan::store_pause, schedule_by_wall_clock};
 
 /// A tenant's loads for timers at a time. It has one more for maintenance.
 const TENANT_LOADS_MAX: usize = 8;
@@ -35,6 +35,10 @@ pub(super) async fn run(shared: SharedContext) {
         if time.changes() != clock.changes {
             let before = std::mem::replace(&mut clock, time.reading());
             unloaded.set_back(clock.set_back_since(&before));
+            for (id, segment) in unloaded.all() {
+                schedule_by_wall_clock(&shared, id, &segment);
+                consume_budget().await;
+            }
             continue;
         }
         let wait = match unloaded.take_due(now_ms, |need, tenant| has_turn(&running, need, tenant))
