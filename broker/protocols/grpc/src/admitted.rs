@@ -1,80 +1,182 @@
-//! Reads a large request only for a caller that could make its call, and charges it to the caller's tenant (S4).
+//! Reads a large request only for a caller that could make its call (S4). Charges such a request with what is decoded from it, and
+//! the messages of a publish, to the caller's tenant for as long as they are in memory.
 
 use std::{
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
-use geminga_core::{CallLimit, Refusal, Session, config::REQUEST_BYTES_MAX};
-use geminga_proto::access::Action;
-use hyper::body::{Body, Frame, Incoming};
+use geminga_core::{
+    ByteCharge, CallLimit, Refusal, Session, config::REQUEST_BYTES_MAX, unreadable,
+};
+use geminga_proto::{access::Action, reason::Reason};
+use hyper::{
+    Uri,
+    body::{Body, Frame, Incoming},
+};
 use tonic::{Status, codegen::StdError};
 
-use crate::{charged::is_publish, codec::PREFIX_BYTES};
+use crate::{
+    codec::PREFIX_BYTES,
+    growth::{Growth, Malformed},
+};
 
-/// The body of a gRPC request. It fails as soon as it announces more than its caller may send.
+/// The gRPC methods whose requests carry messages.
+const PUBLISHES: [&str; 6] =
+    ["PublishStream", "Publish", "Send", "Request", "Prepare", "SendMessage"];
+
+/// Even a small broker decodes the largest frames of the SDKs.
+const GROWTH_BYTES_MIN: usize = 64 << 20;
+
+/// The body of a gRPC request. It fails as soon as it announces more than its caller may send, and with BUSY if a message may not
+/// stay in memory.
 pub(crate) struct AdmittedBody {
     body: Incoming,
-    /// None once there is nothing more to check.
-    check: Option<Check>,
+    check: Check,
 }
 
 struct Check {
     session: Session,
     call: CallLimit,
-    /// The first message of a stream is authorized before another is read.
     is_stream: bool,
     is_publish: bool,
-    size: BodySize,
+    /// The rest of the body needs no authorization.
+    is_admitted: bool,
+    /// The request is charged until its call ends.
+    is_kept: bool,
+    uri: Uri,
+    lengths: MessageLengths,
+    /// Follows the latest message, if it is large.
+    growth: Option<Growth>,
 }
 
-/// Pure: the bytes of a body so far, and the length that its first message announces.
+/// Pure: follows the length prefixes in a gRPC body.
 #[derive(Default)]
-struct BodySize {
+struct MessageLengths {
+    /// The bytes of the body so far.
     received: usize,
+    /// The first message's length.
+    first: Option<usize>,
+    /// The bytes of the next prefix so far: their number, and the last four.
+    prefix_bytes: usize,
     prefix: u32,
+    /// The latest message's length, and the part of it that has not arrived.
+    length: usize,
+    missing: usize,
 }
 
-impl BodySize {
-    fn pass(&mut self, bytes: &[u8]) {
-        for byte in bytes.iter().take(PREFIX_BYTES.saturating_sub(self.received)) {
-            self.prefix = (self.prefix << 8) | u32::from(*byte);
+impl MessageLengths {
+    /// Calls `each` with the length of a message and the offset in it, for each of its parts in these bytes.
+    fn pass<E>(
+        &mut self,
+        mut bytes: &[u8],
+        mut each: impl FnMut(usize, usize, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.received = self.received.saturating_add(bytes.len());
+        loop {
+            let (part, rest) = bytes.split_at(self.missing.min(bytes.len()));
+            if !part.is_empty() {
+                each(self.length, self.length - self.missing, part)?;
+            }
+            self.missing -= part.len();
+            let Some((byte, rest)) = rest.split_first() else { return Ok(()) };
+            (bytes, self.prefix) = (rest, (self.prefix << 8) | u32::from(*byte));
+            self.prefix_bytes = (self.prefix_bytes + 1) % PREFIX_BYTES;
+            if self.prefix_bytes == 0 {
+                (self.length, self.missing) = (self.prefix as usize, self.prefix as usize);
+                self.first.get_or_insert(self.length);
+            }
         }
-        self.received += bytes.len();
-    }
-
-    fn first_message(&self) -> Option<usize> {
-        (self.received >= PREFIX_BYTES).then_some(self.prefix as usize)
     }
 }
 
 impl Check {
-    /// True if the rest of the body needs no check.
-    fn pass(&mut self, bytes: &[u8]) -> Result<bool, Refusal> {
-        self.size.pass(bytes);
-        let Some(first) = self.size.first_message() else { return Ok(false) };
-        let following = if self.is_stream { 0 } else { self.size.received - PREFIX_BYTES };
+    fn on_bytes(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+        let Self { session, call, uri, lengths, growth, .. } = self;
+        let followed = lengths.pass(bytes, |length, offset, part| {
+            if offset == 0 {
+                // The decoder refuses a message above the limit.
+                let is_large = (REQUEST_BYTES_MAX + 1..=call.bytes_max).contains(&length);
+                let is_followed = is_large && !session.is_from_broker();
+                *growth = is_followed.then(|| Growth::of(uri.path(), length)).flatten();
+            }
+            growth.as_mut().map_or(Ok(()), |growth| follow(growth, part, session))
+        });
+        self.is_admitted = self.is_admitted || self.admit()?;
+        followed?;
+        self.charge()
+    }
+
+    /// A stream that waits for its next message has passed the last one on. A unary call keeps its charge until it ends.
+    fn on_no_bytes(&mut self) -> Result<(), Refusal> {
+        if !self.is_publish || !self.is_stream || self.lengths.missing > 0 {
+            return Ok(());
+        }
+        (self.lengths.length, self.growth) = (0, None);
+        self.charge()
+    }
+
+    /// True if the rest of the body needs no authorization. The first message of a stream is authorized before another is read.
+    fn admit(&mut self) -> Result<bool, Refusal> {
+        let Some(first) = self.lengths.first else { return Ok(false) };
+        let following = if self.is_stream { 0 } else { self.lengths.received - PREFIX_BYTES };
         if first.max(following) <= REQUEST_BYTES_MAX {
             return Ok(self.is_stream);
         }
         self.session.authorize_large(self.call, None)?;
-        // A publish has a charge of its own, an ack must pass during the alarm, and the decoder refuses a message above the limit.
-        let is_exempt = self.is_publish || self.call.actions[0] == Action::Consume;
-        let is_kept = (REQUEST_BYTES_MAX + 1..=self.call.bytes_max).contains(&first);
-        if is_kept && !self.is_stream && !is_exempt && !self.session.is_from_broker() {
-            self.session.charge_received(first as u64)?;
-        }
+        // An ack must pass during the alarm, and the decoder refuses a message above the limit.
+        let is_exempt = self.call.actions[0] == Action::Consume || self.session.is_from_broker();
+        let is_large = (REQUEST_BYTES_MAX + 1..=self.call.bytes_max).contains(&first);
+        self.is_kept = is_large && !self.is_stream && !is_exempt;
         Ok(true)
+    }
+
+    fn charge(&self) -> Result<(), Refusal> {
+        let length = match self.lengths.first {
+            // The decoder refuses a longer one.
+            _ if self.is_publish => {
+                self.lengths.length.min(self.session.config().limits.frame_bytes_max())
+            }
+            Some(first) if self.is_kept => first,
+            _ => return Ok(()),
+        };
+        let bytes = (length + self.growth.as_ref().map_or(0, Growth::bytes)) as u64;
+        let bytes = if self.is_stream { ByteCharge::in_steps(bytes) } else { bytes };
+        self.session.charge_received(bytes)
     }
 }
 
+/// Refuses a message whose lists would take more than a quarter of the memory.
+fn follow(growth: &mut Growth, part: &[u8], session: &Session) -> Result<(), Refusal> {
+    let malformed = |Malformed| unreadable(&Status::internal("it is no Protobuf message"));
+    growth.pass(part).map_err(malformed)?;
+    let bytes_max = (session.config().limits.memory_bytes as usize / 4).max(GROWTH_BYTES_MIN);
+    if growth.bytes() <= bytes_max {
+        return Ok(());
+    }
+    let words = format!(
+        "the request has so many items that it would take more than {bytes_max} bytes of memory; send fewer at once"
+    );
+    Err(Refusal::new(Reason::MessageTooLarge, words))
+}
+
 impl AdmittedBody {
-    pub(crate) fn new(body: Incoming, session: Session, path: &str, is_stream: bool) -> Self {
+    pub(crate) fn new(body: Incoming, session: Session, uri: Uri, is_stream: bool) -> Self {
+        let path = uri.path();
         let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-        let call = CallLimit::of(&session.config().limits, service, method);
-        let (is_publish, size) = (is_publish(path), BodySize::default());
-        Self { body, check: Some(Check { session, call, is_stream, is_publish, size }) }
+        let check = Check {
+            call: CallLimit::of(&session.config().limits, service, method),
+            is_publish: path.rsplit_once('/').is_some_and(|(_, last)| PUBLISHES.contains(&last)),
+            session,
+            is_stream,
+            is_admitted: false,
+            is_kept: false,
+            uri,
+            lengths: MessageLengths::default(),
+            growth: None,
+        };
+        Self { body, check }
     }
 }
 
@@ -87,15 +189,17 @@ impl Body for AdmittedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         let Self { body, check } = self.get_mut();
-        let frame = ready!(Pin::new(body).poll_frame(context));
-        if let (Some(open), Some(Ok(frame))) = (check.as_mut(), &frame) {
-            match open.pass(frame.data_ref().map_or(&[], |it| &it[..])) {
-                Ok(false) => {}
-                Ok(true) => *check = None,
-                Err(refusal) => return Poll::Ready(Some(Err(Box::new(Status::from(refusal))))),
+        let polled = Pin::new(body).poll_frame(context);
+        let checked = match &polled {
+            Poll::Ready(Some(Ok(frame))) => {
+                check.on_bytes(frame.data_ref().map_or(&[], |it| &it[..]))
             }
+            _ => check.on_no_bytes(),
+        };
+        if let Err(refusal) = checked {
+            return Poll::Ready(Some(Err(Box::new(Status::from(refusal)))));
         }
-        Poll::Ready(frame.map(|frame| frame.map_err(StdError::from)))
+        polled.map_err(StdError::from)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -108,13 +212,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_length_is_found_however_the_body_is_cut() {
-        let body = [1, 0, 0, 1, 4, 9, 9, 9, 9];
+    fn the_first_and_the_latest_length_are_found_however_the_body_is_cut() {
+        let body = [&[1, 0, 0, 0, 2, 9, 9][..], &[0; 5], &[0, 0, 0, 1, 4, 9]].concat();
         for size in 1..=body.len() {
-            let mut seen = BodySize::default();
-            assert_eq!(seen.first_message(), None);
-            body.chunks(size).for_each(|piece| seen.pass(piece));
-            assert_eq!((seen.first_message(), seen.received), (Some(260), body.len()));
+            let mut lengths = MessageLengths::default();
+            assert_eq!(lengths.first, None);
+            let mut parts: Vec<(usize, usize)> = Vec::new();
+            for piece in body.chunks(size) {
+                let Ok(()) = lengths.pass(piece, |length, offset, part| {
+                    parts.extend((offset..offset + part.len()).map(|at| (length, at)));
+                    Ok::<(), std::convert::Infallible>(())
+                });
+            }
+            assert_eq!(parts, [(2, 0), (2, 1), (260, 0)]);
+            assert_eq!((lengths.first, lengths.received), (Some(2), body.len()));
+            assert_eq!((lengths.length, lengths.missing), (260, 259));
         }
     }
 }

@@ -29,7 +29,6 @@ use tower::ServiceExt;
 
 use crate::{
     admitted::AdmittedBody,
-    charged::{PublishBody, is_publish},
     codec::{Replies, Requests},
     services::GrpcServices,
 };
@@ -197,20 +196,21 @@ impl Calls {
                 }
             };
         let (mut parts, body) = request.into_parts();
-        let path = parts.uri.path();
         if let (Some(call), Some(grpc)) = (call, &self.grpc) {
-            let body = AdmittedBody::new(body, session.clone(), path, call.is_stream());
+            let body = AdmittedBody::new(body, session.clone(), parts.uri, call.is_stream());
             let answer = self.batches(&grpc.features, call, session, body).await;
             return answer.unwrap_or_else(|refusal| refused(refusal.into()));
         }
-        let admitted = |body| AdmittedBody::new(body, session.clone(), path, false);
         // The HTTP APIs check their bodies themselves.
-        let body = match (is_grpc, is_publish(path)) {
-            (true, true) => {
-                tonic::body::Body::new(PublishBody::new(admitted(body), session.clone(), false))
-            }
-            (true, false) => tonic::body::Body::new(admitted(body)),
-            (false, _) => tonic::body::Body::new(body),
+        let body = if is_grpc {
+            tonic::body::Body::new(AdmittedBody::new(
+                body,
+                session.clone(),
+                parts.uri.clone(),
+                false,
+            ))
+        } else {
+            tonic::body::Body::new(body)
         };
         parts.headers = headers.into_headers();
         session.attach_to(&mut parts.extensions);
@@ -251,7 +251,6 @@ impl Calls {
             (self.limits.frame_bytes_max(), self.limits.consume_frame_bytes_max());
         let mut response = match call {
             BatchCall::PublishStream => {
-                let body = PublishBody::new(body, session.clone(), true);
                 let frames = Requests::new(body, of_producer).boxed();
                 self.replies(features.publishing.publish_stream(&session, frames)?)
             }
