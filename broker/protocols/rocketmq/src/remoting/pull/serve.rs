@@ -3,7 +3,7 @@
 //! A message that is not due, or is for a member with another filter, is *deferred*: a copy of it goes to the retry topic. A consumer
 //! that keeps order, or has no retry topic, waits at it instead. One that cannot reach a member becomes a dead letter.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Write, sync::Arc, time::Duration};
 
 use geminga_core::{LogEnds, Subscription, config::ROCKETMQ};
 use geminga_groups::{GroupLog, GroupReadPurpose};
@@ -261,6 +261,7 @@ impl Pulling<'_> {
         let disagrees_since_ms = state.disagrees_since_ms(!others.is_empty(), now_ms);
         let (mut body, mut messages, mut stop) = (Vec::new(), 0, None);
         let (mut deferred, mut deferred_bytes, mut for_others) = (Vec::new(), 0, 0);
+        let mut pointer = String::new();
         while messages < messages_max
             && deferred.len() < messages_max as usize
             && body.len() + deferred_bytes < ANSWER_BYTES_MAX
@@ -291,7 +292,9 @@ impl Pulling<'_> {
                     // Only an undecodable message passes a tag filter without a tag. The client would discard it.
                     let tag = self.own.and_then(|own| own.first_tag.as_deref());
                     let tag = tag.filter(|_| found.content.header(SUBJECT_HEADER).is_none());
-                    let pointer = Pointer { position, stored_ms }.to_string();
+                    pointer.clear();
+                    write!(pointer, "{}", Pointer { position, stored_ms })
+                        .expect("a string takes any text");
                     let properties = [(POINTER, &*pointer), ("TAGS", tag.unwrap_or_default())];
                     let place = Place {
                         topic,
