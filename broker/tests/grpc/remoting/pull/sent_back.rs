@@ -98,3 +98,41 @@ async fn only_a_publisher_of_the_topic_can_send_back_a_message_that_is_not_store
     let got = member.next(RETRY, 0).await;
     assert_eq!((got.offset, &*got.body, &*got.properties["RETRY_TOPIC"]), (0, "forged", "t"));
 }
+
+#[tokio::test]
+async fn a_consumer_can_give_up_a_deleted_message_and_nothing_is_stored() {
+    let cluster = Cluster::start_as(|settings| {
+        listening(&mut settings.broker);
+        on(&mut settings.broker);
+        (settings.managed.roll_bytes, settings.managed.dedup_snapshot_bytes) = (1_000, 500);
+    })
+    .await;
+    cluster.client().await.topic(TOPIC, 1).await;
+    let large = Message { value: Some("x".repeat(1_000).into()), ..Message::default() };
+    for _ in 0..4 {
+        send_all(&cluster, vec![large.clone()]).await;
+    }
+    let mut owner = client_with(&cluster, "owner", &["manage public/default"]).await;
+    assert_eq!(owner.offset("t").await, Some(0));
+    let mut member = member_with(&cluster, "ann", &["consume public/default/t"]).await;
+    let poison = member.next("t", 0).await;
+    let short = Policies { ttl_ms: Some(1_000), retention_ms: Some(0), ..Policies::default() };
+    set(&cluster.client().await, TOPIC, short, &[]).await;
+    let is_deleted = async || {
+        let mut asker = Member::of(cluster.broker(), "g").await;
+        asker.remote.token.clone_from(&owner.remote.token);
+        let first = asker.remote.ok(asker.asking(code::GET_MIN_OFFSET, "t")).await;
+        first.parse::<u64>("offset").expect("set") > 0
+    };
+    eventually("the message is deleted", is_deleted).await;
+    member.lock("*").await;
+    assert_eq!(send_forged(&mut member, &poison.properties).await, 0);
+
+    let long = Policies { ttl_ms: Some(3_600_000), ..Policies::default() };
+    set(&cluster.client().await, TOPIC, long, &[]).await;
+    send(&cluster, "a").await;
+    let stored = member.next("t", 4).await;
+    assert_eq!(send_forged(&mut member, &stored.properties).await, 0);
+    let letters = owner.remote.ok(owner.pulling("%DLQ%g", 0, 4)).await;
+    assert_eq!(outcome(&letters), found("a", 1));
+}

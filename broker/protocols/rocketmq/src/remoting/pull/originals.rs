@@ -42,33 +42,41 @@ impl Pointer {
     }
 }
 
-/// `origin` is any queue of the topic that the client has `named`, and `log` is its log.
+/// `origin` is any queue of the topic that the client has `named`, and `log` is its log. None if the message was deleted.
 pub(super) async fn find(
     request: &Request,
     (origin, named): (&Target, &str),
     log: &GroupLog,
-) -> Result<Failed, Failure> {
+) -> Result<Option<Failed>, Failure> {
     let retries = Target { queue: 0, topic: origin.group.retry_topic()?, ..origin.clone() };
     let in_topic = |queue: u32| Target { queue, ..origin.clone() };
-    let found = match property(request, POINTER).and_then(Pointer::parse) {
-        Some(Pointer { position, stored_ms }) => {
-            let Position { is_retry, queue, offset } = Position::of(position);
-            let target = if is_retry { retries } else { in_topic(queue) };
-            let is_it = |found: &Found<'_>| (found.offset, found.stored_ms) == (offset, stored_ms);
-            first_in(request, (&target, named), Some(offset), &is_it).await?
-        }
-        None => {
-            let queues = 0..log.topic().segments.len() as u32;
-            search(request, named, queues.map(in_topic).chain([retries]).collect()).await?
-        }
-    };
-    found.ok_or_else(|| {
+    let not_stored = || {
         let message = format!(
             "PERMISSION_DENIED: this message is not stored in {}, and a new one needs the grant publish; if it was deleted, restart its consumer",
             origin.topic
         );
         Failure::new(Code::NoPermission, message)
-    })
+    };
+    match property(request, POINTER).and_then(Pointer::parse) {
+        Some(Pointer { position, stored_ms }) => {
+            let Position { is_retry, queue, offset } = Position::of(position);
+            let target = if is_retry { retries } else { in_topic(queue) };
+            let log = target.log(request).await?.ok_or_else(not_stored)?;
+            let mut ahead = Ahead::new(log.read(offset, 1, GroupReadPurpose::Copy).await?);
+            if ahead.next_offset() > offset {
+                tracing::warn!(topic = %target.topic, queue, group = %target.group, offset, "a RocketMQ consumer has failed at a message that was deleted since, so it gets neither a retry nor a dead letter");
+                return Ok(None);
+            }
+            let is_it = |found: &Found<'_>| (found.offset, found.stored_ms) == (offset, stored_ms);
+            let found = ahead.take().filter(is_it).ok_or_else(not_stored)?;
+            Failed::of(request, (&target, named), &found).await.map(Some)
+        }
+        None => {
+            let queues = 0..log.topic().segments.len() as u32;
+            let targets = queues.map(in_topic).chain([retries]).collect();
+            search(request, named, targets).await?.ok_or_else(not_stored).map(Some)
+        }
+    }
 }
 
 /// Version 0.4.0 delivers no pointer. A client repeats a refused message and commits nothing beyond it, so the group's position
@@ -84,26 +92,22 @@ async fn search(
             Some(stored) => stored == id.as_bytes(),
             None => id.ends_with(&format!(":{}:{}", target.queue, found.offset)),
         };
-        if let Some(failed) = first_in(request, (target, named), None, &is_it).await? {
+        if let Some(failed) = first_in(request, (target, named), &is_it).await? {
             return Ok(Some(failed));
         }
     }
     Ok(None)
 }
 
-/// Looks at one offset, or else from the group's position on.
+/// Looks from the group's position on.
 async fn first_in(
     request: &Request,
     (target, named): (&Target, &str),
-    offset: Option<u64>,
     is_it: &(dyn Fn(&Found<'_>) -> bool + Sync),
 ) -> Result<Option<Failed>, Failure> {
     let Some(log) = target.log(request).await? else { return Ok(None) };
-    let (from, messages) = match offset {
-        Some(offset) => (offset, 1),
-        None => (log.position().await?.unwrap_or(0), SEARCHED_MESSAGES),
-    };
-    let mut ahead = Ahead::new(log.read(from, messages, GroupReadPurpose::Copy).await?);
+    let from = log.position().await?.unwrap_or(0);
+    let mut ahead = Ahead::new(log.read(from, SEARCHED_MESSAGES, GroupReadPurpose::Copy).await?);
     while let Some(found) = ahead.take() {
         if is_it(&found) {
             return Failed::of(request, (target, named), &found).await.map(Some);

@@ -279,7 +279,11 @@ pub(crate) async fn send_to_retry(request: &Request) -> Result<Response, Failure
         record.headers.insert(RETRY_TOPIC.to_owned(), named.to_owned());
         (Failed { record, log }, memory)
     } else {
-        (Box::pin(originals::find(request, (&origin, named), &log)).await?, None)
+        match Box::pin(originals::find(request, (&origin, named), &log)).await? {
+            Some(failed) => (failed, None),
+            // After a refusal the client would repeat the message for ever.
+            None => return Ok(send::receipt(0, 0)),
+        }
     };
     let attempts = request.optional::<i32>("reconsumeTimes")?.unwrap_or(0).max(1);
     let level = match members::holds_locks(&request.client, &origin.group) {
