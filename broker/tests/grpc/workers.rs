@@ -7,9 +7,10 @@ use geminga_proto::{
     reason::Reason,
     v1::{
         Accept, Delivery, ExplainRequest, Flow, HeldJobs, Leave, Message, OffsetRange, OpenWork,
-        RetryPolicy, SegmentSettle, SendRequest, Settle, SettleOutcomes, SubscriptionSettings,
-        SubscriptionStart, SubscriptionType, WorkFrame, WorkReply, messages_client::MessagesClient,
-        settle::Verb, work_frame::Frame, work_reply::Reply, workers_client::WorkersClient,
+        Release, RetryPolicy, SegmentSettle, SendRequest, Settle, SettleOutcomes,
+        SubscriptionSettings, SubscriptionStart, SubscriptionType, WorkFrame, WorkReply,
+        messages_client::MessagesClient, settle::Verb, work_frame::Frame, work_reply::Reply,
+        workers_client::WorkersClient,
     },
 };
 use tokio::{
@@ -138,7 +139,8 @@ impl Worker {
             if let Some(job) = self.jobs.pop_front() {
                 return job;
             }
-            assert!(matches!(self.reply().await, Ok(Some(Reply::Jobs(_)))));
+            let reply = self.reply().await;
+            assert!(matches!(reply, Ok(Some(Reply::Jobs(_)))), "{reply:?}");
         }
     }
 
@@ -151,9 +153,13 @@ impl Worker {
     async fn try_accept(&mut self, id: &HeldJobs) -> SettleOutcomes {
         let verb =
             Some(Verb::Accept(Accept { ranges: id.ranges.clone(), handle: id.handle.clone() }));
-        let settle = Some(Settle { token: 7, verb, ..Settle::default() });
+        self.settle(id.segment, Settle { verb, ..Settle::default() }).await
+    }
+
+    async fn settle(&mut self, segment: u32, settle: Settle) -> SettleOutcomes {
+        let settle = Some(Settle { token: 7, ..settle });
         self.send(Frame::Flow(Flow {
-            settles: vec![SegmentSettle { segment: id.segment, settle }],
+            settles: vec![SegmentSettle { segment, settle }],
             ..free(0)
         }))
         .await;
@@ -300,6 +306,63 @@ async fn a_worker_that_reports_no_overdue_handlers_still_loses_its_segment_after
     assert_eq!(next.receive().await.delivery.attempt, 2);
     assert_eq!(refused(hung.reply().await), Reason::ConsumerReplaced);
     assert_eq!(cluster.metric("geminga_broker_worker_stalls"), 1);
+}
+
+#[tokio::test]
+async fn a_worker_whose_every_job_fails_is_counted_as_stalled() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let mut open = open_as(SubscriptionType::Failover, 1);
+    open.settings.as_mut().expect("set").retry = None;
+    let mut worker = Worker::open(&client, open).await.expect("opened");
+    publish(&client, 0, 1).await;
+    let by = Instant::now() + TIMEOUT;
+    while cluster.metric("geminga_broker_worker_stalls") == 0 {
+        assert!(Instant::now() < by, "no stall was counted");
+        worker.send(Frame::Flow(free(1))).await;
+        while worker.jobs.is_empty() {
+            let reply = worker.reply().await;
+            assert!(
+                matches!(reply, Ok(Some(Reply::Jobs(_) | Reply::Assigned(_) | Reply::Revoked(_)))),
+                "{reply:?}"
+            );
+        }
+        let HeldJobs { segment, handle, ranges } = worker.start().await.id;
+        let release = Release {
+            ranges,
+            handle,
+            delay_ms: Some(500),
+            counts: true,
+            backs_off: true,
+            ..Release::default()
+        };
+        let failure = Settle { verb: Some(Verb::Release(release)), ..Settle::default() };
+        assert_eq!(worker.settle(segment, failure).await.refused, []);
+    }
+    assert_eq!(cluster.metric("geminga_broker_worker_stalls"), 1);
+}
+
+#[tokio::test]
+async fn a_worker_that_is_silent_for_its_lease_loses_the_jobs_in_its_transaction() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let open = |instance| {
+        let mut open = shared(instance);
+        open.settings.as_mut().expect("set").lease_ms = 5_000;
+        open
+    };
+    let mut frozen = Worker::open(&client, open(1)).await.expect("opened");
+    publish(&client, 0, 1).await;
+    let txn = client.begin().await;
+    let HeldJobs { segment, handle, ranges } = frozen.start().await.id;
+    let verb = Some(Verb::Accept(Accept { ranges, handle }));
+    let accept = Settle { verb, txn: txn.clone(), ..Settle::default() };
+    assert_eq!(frozen.settle(segment, accept).await.refused, []);
+    assert_eq!(refused(frozen.reply().await), Reason::StreamSilent);
+
+    let mut healthy = Worker::open(&client, open(2)).await.expect("opened");
+    assert_eq!(healthy.receive().await.delivery.attempt, 2);
+    assert!(client.end(&txn, true).await.is_err());
 }
 
 #[tokio::test]

@@ -192,6 +192,9 @@ impl<B: DispatchBatch> Dispatcher<B> {
             tracker,
             &mut effects.dead_letters,
         );
+        if !restored.are_leases_exact {
+            attempts.expect_unlogged_leases(tracker);
+        }
         if let Some(transactions) = restored.pending_acks {
             attempts.restore_pending_acks(transactions, tracker, effects);
         }

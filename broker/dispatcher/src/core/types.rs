@@ -195,6 +195,8 @@ pub struct RestoredSubscription {
     pub settled: OffsetSet,
     pub pending: Vec<Redelivery>,
     pub leases: Vec<MessageLease>,
+    /// The leases are the table of a clean move, so none was lost (L4).
+    pub are_leases_exact: bool,
     pub dead: Vec<DeadLetter>,
     /// The number of the last dead letter that was decided.
     pub dead_letters: u64,
@@ -457,6 +459,8 @@ pub struct DispatchCounts {
     /// Messages that became suspected poison messages, or were lost again as such.
     pub suspected: u64,
     pub key_ranges_moved: u64,
+    /// Times that a worker became stalled by its failures (WK11).
+    pub worker_stalls: u64,
     /// Messages that were delivered before their time, because the type of subscription ignores it.
     pub delays_ignored: u64,
     /// The time for which deliverable messages waited for the rate limit.

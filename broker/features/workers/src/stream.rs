@@ -335,7 +335,7 @@ impl<'a> WorkStream<'a> {
             );
         }
         if stalls > 0 {
-            metrics.stalls.inc_by(stalls);
+            self.workers.subscriptions.count_worker_stalls(stalls);
             tracing::warn!(
                 "a worker makes no progress, so its segments and keys pass to other workers"
             );

@@ -48,6 +48,7 @@ pub fn restored(ledger: &ManagedLedger, id: SubscriptionId) -> Option<RestoredSu
         settled,
         pending: pending.collect(),
         leases: leases.collect(),
+        are_leases_exact: view.leases_exact,
         dead: dead.collect(),
         dead_letters: view.dead_letters,
         keys: keys.collect(),

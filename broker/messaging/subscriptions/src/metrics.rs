@@ -26,6 +26,8 @@ geminga_runtime::metrics! {
         pub suspects: Counter = "geminga_broker_dispatch_suspects",
             "Messages to be redelivered in small batches, because their consumer was lost or their lease expired";
         pub key_range_moves: Counter = "geminga_broker_dispatch_key_range_moves", "Key ranges moved to another consumer";
+        pub worker_stalls: Counter = "geminga_broker_worker_stalls",
+            "Times that a worker stopped making progress, so that its segments and keys passed to others. One whose every job fails counts once for each segment";
         /// An estimate.
         pub timers_memory: Gauge = "geminga_broker_dispatch_timers_memory" in Bytes, "Memory of the timers of delayed messages";
         pub delays_ignored: Counter = "geminga_broker_dispatch_delays_ignored",

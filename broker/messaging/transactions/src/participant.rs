@@ -10,7 +10,8 @@ use geminga_ownership::Segment;
 use geminga_proto::{
     Feature,
     internal::v1::{
-        Participant, TransactionRef, TransactionReply,
+        CoordinatorRequest, Participant, TransactionRef, TransactionReply,
+        coordinator_request::{End, Kind},
         transaction_call::{Call, Join, Marker, Resolve},
         transaction_ref::By,
         transaction_reply::Resolution,
@@ -188,6 +189,22 @@ async fn resolve(context: &Arc<Transactions>, segment: &Segment) {
         }
     });
     join_all(asked).await;
+}
+
+/// Asks once for the abort of these transactions of a principal. One that is decided stays so, and one whose coordinator does not
+/// answer ends by its timeout.
+pub async fn abort(context: &Arc<Transactions>, principal: &str, ids: &[TxnId]) {
+    let mut asked = Vec::new();
+    for id in ids {
+        let transaction = Some(TransactionRef { by: Some(By::Txn(id.to_bytes())) });
+        let request = CoordinatorRequest {
+            principal: principal.to_owned(),
+            kind: Some(Kind::End(End { transaction, commit: false })),
+            ..CoordinatorRequest::default()
+        };
+        asked.push(crate::request(&context.core, id.coordinator, request));
+    }
+    let _outcomes_come_as_markers = timeout(ANSWER_WAIT_MAX, join_all(asked)).await;
 }
 
 /// Ends those of these few transactions that are decided, without waiting for their coordinators' markers.

@@ -168,6 +168,13 @@ impl DeliveryAttempts {
             tracker.put_unsettled(dead_letter.offset, dead_letter.offset + 1, MessageState::Dead);
             dead_letters.add(dead_letter);
         }
+    }
+
+    /// After a crash, a consumer may claim messages behind a redelivery whose leases were not logged. Their keys are read too.
+    pub(crate) fn expect_unlogged_leases<B: DispatchBatch>(
+        &mut self,
+        tracker: &DeliveryTracker<B>,
+    ) {
         if self.doubts.first() < u64::MAX {
             self.doubts.set_unlogged_end(tracker.unlogged_end());
         }

@@ -264,7 +264,7 @@ impl DeliveryAttempts {
         };
         let backs_off = !acks.was_interrupted && acked.iter().all(is_here);
         for consumer in acks.consumers().filter(|_| backs_off) {
-            self.note_failure(consumer, tracker);
+            self.note_failure(consumer, tracker, effects);
         }
         self.end_aborted(txn, &acked, AbortScope { are_all: true, backs_off }, tracker, effects);
     }

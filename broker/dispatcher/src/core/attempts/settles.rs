@@ -184,7 +184,7 @@ impl DeliveryAttempts {
         let total = tracker.members.take_failed_batch(who.consumer);
         let found = self.handles(tracker).found(who, runs, false)?;
         if counts && backs_off {
-            self.note_failure(who.consumer, tracker);
+            self.note_failure(who.consumer, tracker, effects);
         }
         let policy = tracker.terms.policy();
         let max = policy.attempts_max;

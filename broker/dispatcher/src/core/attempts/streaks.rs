@@ -4,6 +4,7 @@ use super::DeliveryAttempts;
 use crate::{
     DispatchBatch, DispatchKind,
     core::{
+        effects::EffectQueue,
         parts::{Consumer, members::failures::FailureStreak},
         tracker::DeliveryTracker,
     },
@@ -18,15 +19,21 @@ impl DeliveryAttempts {
         &mut self,
         consumer: u64,
         tracker: &mut DeliveryTracker<B>,
+        effects: &mut EffectQueue<B>,
     ) {
         if tracker.terms.kind() == DispatchKind::Shared || !tracker.members.is_feed(consumer) {
             return;
         }
         let now_ms = tracker.terms.now();
         self.streaks_checked_ms.get_or_insert(now_ms);
+        // A worker that hangs is stalled already, and its entry broker has counted that.
+        let was_stalled = tracker.members.get(consumer).is_some_and(Consumer::is_stalled);
         change_streak(consumer, tracker, |streak| {
             streak.get_or_insert(FailureStreak::new(now_ms)).on_failure(now_ms);
         });
+        if !was_stalled && tracker.members.get(consumer).is_some_and(Consumer::is_stalled) {
+            effects.out.count(|tally| tally.worker_stalls += 1);
+        }
     }
 
     pub(super) fn note_success<B: DispatchBatch>(

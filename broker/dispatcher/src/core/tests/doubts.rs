@@ -77,16 +77,18 @@ fn a_running_retry_whose_lease_was_lost_costs_only_its_own_key() {
 }
 
 #[test]
-fn keys_without_a_lease_are_read_only_behind_a_retry_and_up_to_a_limit() {
-    let inherited = |pending: Vec<Redelivery>| {
-        let restored = RestoredSubscription { pending, ..RestoredSubscription::default() };
+fn keys_without_a_lease_are_read_only_after_a_crash_behind_a_retry_and_up_to_a_limit() {
+    let inherited = |pending: Vec<Redelivery>, are_leases_exact: bool| {
+        let restored =
+            RestoredSubscription { pending, are_leases_exact, ..RestoredSubscription::default() };
         let policy = DeliveryPolicy { kind: DispatchKind::KeyShared, ..with_one(0).1 };
         let start = DispatcherStart { end: 1_000_000, now_ms: 1 };
         let core: Dispatcher<Stored> = Dispatcher::new(policy, LIMITS, OWNER, restored, start);
         Vec::from_iter(core.backlog().inherited().iter())
     };
-    assert_eq!(inherited(Vec::new()), []);
-    assert_eq!(inherited(vec![RETRY]), [(0, 4_096)]);
+    assert_eq!(inherited(Vec::new(), false), []);
+    assert_eq!(inherited(vec![RETRY], true), []);
+    assert_eq!(inherited(vec![RETRY], false), [(0, 4_096)]);
 }
 
 #[test]

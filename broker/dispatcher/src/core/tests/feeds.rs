@@ -314,6 +314,21 @@ fn a_worker_that_fails_at_every_job_loses_its_keys_or_its_segment_to_another() {
 }
 
 #[test]
+fn a_stall_by_failures_is_counted_once_unless_the_worker_hangs() {
+    for (aborts, hangs) in [(false, false), (true, false), (false, true)] {
+        let mut workers = Workers::new(DispatchKind::Failover, 0, 1);
+        workers.wait(LIMITS.grace_ms);
+        workers.publish(64);
+        workers.core.on_stalled(1, hangs);
+        workers.fails_for(1, 5, aborts);
+        assert_eq!(workers.core.take_tally().worker_stalls, 0);
+        workers.fails_for(1, 25, aborts);
+        assert_eq!(workers.core.take_tally().worker_stalls, u64::from(!hangs), "{aborts} {hangs}");
+        assert_eq!(workers.core.consumers().failing_workers().len(), usize::from(!hangs));
+    }
+}
+
+#[test]
 fn a_worker_keeps_its_keys_while_some_jobs_succeed_and_gets_them_back_after_a_pause() {
     let mut workers = Workers::new(DispatchKind::KeyShared, 0, 2);
     workers.wait(LIMITS.grace_ms);

@@ -68,6 +68,13 @@ impl<'a, B: DispatchBatch> ConsumersView<'a, B> {
         self.tracker.poison.isolation_ms(delivery, &self.tracker.terms, &self.tracker.members)
     }
 
+    /// The names of the workers that are stalled by their failures, and do not hang (WK11).
+    #[must_use]
+    pub fn failing_workers(&self) -> Vec<String> {
+        let failing = self.tracker.members.iter().filter(|of| of.1.is_stalled() && !of.1.hangs());
+        failing.map(|of| of.1.name().to_owned()).collect()
+    }
+
     /// The number of consumers that have not stopped.
     #[must_use]
     pub fn unstopped(&self) -> u64 {

@@ -44,6 +44,12 @@ impl<'a, B: DispatchBatch> TransactionsView<'a, B> {
         !self.tracker.pending_acks.is_empty()
     }
 
+    /// The transactions in which this consumer has pending acks.
+    #[must_use]
+    pub fn of_consumer(&self, consumer: u64) -> Vec<TxnId> {
+        self.tracker.pending_acks.transactions_of(consumer).collect()
+    }
+
     /// The transactions with pending acks.
     pub fn with_pending_acks(self) -> impl Iterator<Item = TxnId> + 'a {
         self.tracker.pending_acks.transactions()

@@ -97,6 +97,11 @@ impl Subscriptions {
         Ok(leased)
     }
 
+    /// Counts the stalls that a worker's entry broker has found. The dispatchers count those by failures (WK11).
+    pub fn count_worker_stalls(&self, stalls: u64) {
+        self.metrics.worker_stalls.inc_by(stalls);
+    }
+
     /// Counts bytes that are on their way to the caller against the broker's delivery budget, as far as that is free.
     #[must_use]
     pub fn hold_delivery_bytes(&self, bytes: u64) -> Option<Permit> {

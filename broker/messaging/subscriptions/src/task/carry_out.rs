@@ -187,6 +187,7 @@ impl DispatcherTask {
             return; // its expiries and dead letters are messages that have come due
         }
         self.count_ignored_delays(tally.delays_ignored);
+        self.count_worker_stalls(tally.worker_stalls);
         self.count_removed(&tally);
         let metrics = &self.shared.metrics;
         metrics.redeliveries.inc_by(tally.redelivered);

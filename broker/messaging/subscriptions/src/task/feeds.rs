@@ -21,6 +21,7 @@ impl DispatcherTask {
                 self.dispatcher.on_worker_lost(consumer, &runs(lost.sent)?, lost.total);
                 if lost.silent {
                     self.dispatcher.on_worker_silent(consumer);
+                    self.abort_transactions_of(consumer);
                 }
                 self.ends(consumer, Ending::TimeOver);
             }
@@ -29,6 +30,18 @@ impl DispatcherTask {
             _ => {}
         }
         Ok(())
+    }
+
+    pub(super) fn count_worker_stalls(&self, stalls: u64) {
+        if stalls == 0 {
+            return;
+        }
+        self.shared.metrics.worker_stalls.inc_by(stalls);
+        let (id, workers) = (self.segment.id(), self.dispatcher.consumers().failing_workers());
+        tracing::warn!(
+            topic = %id.topic, segment = id.segment, subscription = %self.name, ?workers,
+            "a worker makes no progress because its every job fails, so its segments and keys pass to other workers"
+        );
     }
 
     fn take_jobs(&mut self, consumer: u64, take: v1::Take) -> Result<(), Refusal> {

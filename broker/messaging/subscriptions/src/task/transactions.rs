@@ -128,6 +128,22 @@ impl DispatcherTask {
         self.settle_now(wanted.and_then(|wanted| committed.map(|()| wanted)), false, to);
     }
 
+    /// Aborts the transactions in which a silent worker has pending acks (WK6). Its connection may hold them open for much longer
+    /// than its lease.
+    pub(super) fn abort_transactions_of(&mut self, consumer: u64) {
+        let Some(member) = self.members.get(&consumer) else { return };
+        let (principal, ids) =
+            (member.principal.clone(), self.dispatcher.transactions().of_consumer(consumer));
+        if ids.is_empty() {
+            return;
+        }
+        let shared = Arc::clone(&self.shared);
+        self.joins.push(Box::pin(async move {
+            participant::abort(&shared.transactions, &principal, &ids).await;
+            Done::Answer { to: AnswerTo::Nobody, result: Ok(0) }
+        }));
+    }
+
     /// A stream may repeat an ack with the handle of an earlier stream. That handle is valid for nothing else.
     fn presented_in(&self, ack: &TxnAck, to: &AnswerTo) -> Result<PresentedHandle, Refusal> {
         if ack.is_by_offset {
