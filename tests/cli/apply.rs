@@ -143,6 +143,57 @@ fn a_policy_that_shortens_a_queue_is_warned_of() {
 }
 
 #[test]
+fn a_policy_that_the_server_refuses_fails_at_its_line() {
+    let (_data, server) = server();
+    let file = |policy: &str| {
+        format!(
+            "queues: [{{name: jobs}}]\npolicies:\n- {{name: cap, pattern: other, {policy}}}\n\
+             bindings: [{{source: amq.topic, destination: jobs, destination_type: queue}}]"
+        )
+    };
+    let place = "standard input, line 3: policies[0]: policy cap cannot be applied";
+    refused(&server, &file("definition: {overflow: drop-tail}"), place);
+    refused(&server, &file("apply-to: queus, definition: {max-length: 1}"), place);
+    let export = format!("{}\nrabbit_version: 4.1.0", file("definition: {overflow: drop-tail}"));
+    refused(&server, &export, place);
+    let host = "vhosts: [{name: /, default_queue_type: lazy}]";
+    let output = server.run_with(&["apply", "-"], host);
+    let error = text(&output.stderr);
+    assert!(!output.status.success() && error.contains("line 1: vhosts[0]"), "{error}");
+
+    let of_new_host = format!("{}\nvhosts: [{{name: shop}}]", file("definition: {max-length: 1}"));
+    apply(&server, &of_new_host, &["--dry-run"]);
+    apply(&server, &of_new_host, &[]);
+}
+
+#[test]
+fn a_definition_that_would_be_left_out_fails_unless_it_is_in_an_export() {
+    let (_data, server) = server();
+    let operator_policy = "parameters: [{component: operator_policy, name: cap, value: {pattern: a, definition: {ttl: 1}}}]";
+    for (file, field) in [
+        ("exchanges: [{name: amq.mine, type: topic}]", "exchanges[0]"),
+        ("exchanges: [{name: amq.topic, type: direct}]", "exchanges[0]"),
+        ("queues: [{name: amq.mine}]", "queues[0]"),
+        (
+            "bindings: [{source: amq.topic, destination: amq.a, destination_type: queue}]",
+            "bindings[0]",
+        ),
+        ("parameters: [{component: shovel, name: move, value: {}}]", "parameters[0]"),
+        (
+            "policies: [{name: cap, pattern: a, definition: {max-lenght: 1}}]",
+            "policies[0].definition.max-lenght",
+        ),
+        (operator_policy, "parameters[0].value.definition.ttl"),
+    ] {
+        refused(&server, file, &format!("standard input, line 1: {field}"));
+        let (_, notes) = apply(&server, &format!("{file}\nrabbit_version: 4.1.0"), &[]);
+        assert!(notes.contains("not imported") || file.contains("amq.mine, type"), "{notes}");
+    }
+    let policy = object("AmqpPolicy", "cap", "pattern: a, definition: {max-lenght: 1}");
+    refused(&server, &policy, "line 3: spec.definition.max-lenght");
+}
+
+#[test]
 fn schemas_are_declared_in_any_order_and_an_incompatible_one_is_refused() {
     let (_data, server) = server();
     let record =

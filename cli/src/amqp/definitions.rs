@@ -211,12 +211,15 @@ impl Definitions {
     #[cfg(feature = "kubernetes")]
     pub(crate) fn only_object(&self) -> Option<ObjectName> {
         let of_binding = |it: &Binding| binding_name(&it.source, &it.destination, &it.routing_key);
+        let kind_of = |it: &Parameter| {
+            if it.component == super::policies::OPERATOR_POLICY { "policy" } else { "parameter" }
+        };
         let (vhost, kind, name) =
             (self.exchanges.iter().map(|it| (&it.vhost, "exchange", it.name.clone())))
                 .chain(self.queues.iter().map(|it| (&it.vhost, "queue", it.name.clone())))
                 .chain(self.bindings.iter().map(|it| (&it.vhost, "binding", of_binding(it))))
                 .chain(self.policies.iter().map(|it| (&it.vhost, "policy", it.name.clone())))
-                .chain(self.parameters.iter().map(|it| (&it.vhost, "policy", it.name.clone())))
+                .chain(self.parameters.iter().map(|it| (&it.vhost, kind_of(it), it.name.clone())))
                 .chain(self.vhosts.iter().map(|it| (&None, "virtual host", it.name.clone())))
                 .next()?;
         Some(ObjectName { vhost: vhost.clone(), kind, name })

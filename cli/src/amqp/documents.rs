@@ -41,7 +41,8 @@ impl DefinitionsFile {
     /// # Errors
     /// The first definition that is refused.
     pub async fn load(&self, admin: &Admin) -> Result<(), Failure> {
-        let (options, mut rows) = (Options { is_dry_run: false, has_users: true }, Vec::new());
+        let options = Options { is_dry_run: false, has_users: true, is_strict: false };
+        let mut rows = Vec::new();
         let documents = std::slice::from_ref(&self.0);
         let outcome =
             Box::pin(apply(admin, documents, options, &mut Ends::default(), &mut rows)).await;
@@ -68,8 +69,11 @@ pub(crate) async fn apply(
     for report in &mut reports {
         report.bind(admin, ends).await?;
     }
-    let failure =
-        documents.iter().zip(&reports).find_map(|(document, report)| document.failure(report));
+    // A binding may have failed only because of another definition, also of a later document.
+    let failure = [false, true].into_iter().find_map(|of_binding| {
+        let mut all = documents.iter().zip(&reports);
+        all.find_map(|(document, report)| document.failure(report, of_binding))
+    });
     for (document, report) in documents.iter().zip(reports) {
         let mut own = rows_of(report);
         // The warnings get no rows of their own, which scripts would take for resources.
@@ -82,8 +86,9 @@ pub(crate) async fn apply(
 }
 
 impl Document {
-    fn failure(&self, report: &Report) -> Option<Failure> {
-        let (host, note) = report.notes.iter().find(|(_, note)| note.is_failure)?;
+    fn failure(&self, report: &Report, of_binding: bool) -> Option<Failure> {
+        let mut failures = report.notes.iter().filter(|(_, note)| note.is_failure);
+        let (host, note) = failures.find(|(_, note)| (note.kind == "binding") == of_binding)?;
         let found = self.places.iter().find(|(object, _)| {
             object.kind == note.kind
                 && object.name == note.name

@@ -48,6 +48,8 @@ pub struct ImportArgs {
 pub(crate) struct Options {
     pub(crate) is_dry_run: bool,
     pub(crate) has_users: bool,
+    /// A declaration that cannot take effect as written is a failure, where an import does its best.
+    pub(crate) is_strict: bool,
 }
 
 /// The results for the virtual hosts so far.
@@ -98,7 +100,7 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Result<(), Failure
     }
 
     let admin = global.client().await?.admin();
-    let options = Options { is_dry_run: args.dry_run, has_users: args.users };
+    let options = Options { is_dry_run: args.dry_run, has_users: args.users, is_strict: false };
     let mut ends = Ends::default();
     let mut report = import_hosts(&admin, &file, hosts, target, options, &mut ends).await?;
     report.bind(&admin, &mut ends).await?;
@@ -197,15 +199,16 @@ pub(super) fn refusal<T>(answer: Result<T, Error>) -> Result<Result<T, String>, 
     }
 }
 
+fn is_missing(error: &Error) -> bool {
+    matches!(error.reason(), Some(Reason::TenantNotFound | Reason::NamespaceNotFound))
+}
+
 /// Returns whether the namespace is new.
 async fn ensure_namespace(
     admin: &Admin,
     namespace: &NamespaceName,
     is_dry_run: bool,
 ) -> Result<bool, Error> {
-    let is_missing = |error: &Error| {
-        matches!(error.reason(), Some(Reason::TenantNotFound | Reason::NamespaceNotFound))
-    };
     match admin.namespace(namespace).await {
         Err(error) if is_missing(&error) => {}
         described => return described.map(|_| false),
@@ -237,7 +240,11 @@ impl Import<'_> {
         options: Options,
         ends: &mut Ends,
     ) -> Result<(), Failure> {
-        let Plan { mut policies, mut exchanges, mut queues, bindings, notes } = plan;
+        let Plan { mut policies, mut exchanges, mut queues, bindings, mut notes } = plan;
+        // An export also lists the objects that RabbitMQ has made for itself.
+        if options.is_strict && !file.is_export() {
+            notes.iter_mut().for_each(|note| note.is_failure |= note.is_left_out);
+        }
         let (namespace, is_dry_run) = (self.namespace, options.is_dry_run);
         let creation = (namespace.to_string(), ensure_namespace(admin, namespace, is_dry_run));
         if self.declare("namespace", [creation]).await?.is_empty() {
@@ -247,7 +254,10 @@ impl Import<'_> {
         let old_exchanges = refusal(admin.exchanges(namespace).await)?.unwrap_or_default();
         let old_queues = refusal(admin.queues(namespace).await)?.unwrap_or_default();
         let old_policies = refusal(admin.amqp_policies(namespace).await)?.unwrap_or_default();
-        let stored = Box::pin(self.store_policies(admin, file, &policies, is_dry_run)).await?;
+        let stored = Box::pin(self.store_policies(admin, file, &policies, options)).await?;
+        if stored.is_none() && options.is_strict {
+            return Ok(());
+        }
         if stored.is_some() {
             for request in policies.requests(&namespace.to_string()) {
                 self.note_update("policy", &request.name, policy_changes(&old_policies, &request));
@@ -351,9 +361,12 @@ impl Import<'_> {
         admin: &Admin,
         file: &Definitions,
         policies: &Policies,
-        is_dry_run: bool,
+        Options { is_dry_run, is_strict, .. }: Options,
     ) -> Result<Option<Vec<bool>>, Failure> {
         let fallback = |kind: &'static str, name: &str, why: String| {
+            if is_strict {
+                return Note::failure(kind, name, why);
+            }
             Note::new(
                 kind,
                 name,
@@ -365,8 +378,13 @@ impl Import<'_> {
         let (requests, mut are_new) = (policies.requests(&self.namespace.to_string()), Vec::new());
         for request in &requests {
             let checked = SetAmqpPolicyRequest { validate_only: true, ..request.clone() };
-            match refusal(admin.set_amqp_policy(checked).await)? {
-                Ok(answer) => are_new.push(answer.created),
+            let answer = match admin.set_amqp_policy(checked).await {
+                // A dry run has not created the namespace.
+                Err(error) if is_dry_run && is_missing(&error) => Ok(true),
+                answer => answer.map(|answer| answer.created),
+            };
+            match refusal(answer)? {
+                Ok(is_new) => are_new.push(is_new),
                 Err(why) => {
                     self.notes.push(fallback("policy", &request.name, why));
                     return Ok(None);

@@ -30,7 +30,7 @@ pub(crate) use self::{
     effects::preview_policy,
     ends::Ends,
     import::Options,
-    policies::is_queue_argument,
+    policies::{is_policy_key, is_queue_argument},
     rows::{Change, Row},
     unknown::{UNKNOWN, UnknownFields},
 };

@@ -16,6 +16,7 @@ pub(super) const BUILT_IN: [&str; 5] =
     ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 /// Names that only a server gives.
 const RESERVED: &str = "amq.";
+const IS_RESERVED: &str = "names that begin with amq. are reserved for the server: rename it";
 pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 
 /// Something that is not imported.
@@ -26,11 +27,17 @@ pub(super) struct Note {
     pub(super) why: String,
     /// Messages would be routed or kept differently than in RabbitMQ, so the command fails.
     pub(super) is_failure: bool,
+    /// The whole object is passed over. That fails `geminga apply`, unless the file is an export.
+    pub(super) is_left_out: bool,
 }
 
 impl Note {
     pub(super) fn new(kind: &'static str, name: &str, why: impl Into<String>) -> Self {
-        Self { kind, name: name.to_owned(), why: why.into(), is_failure: false }
+        Self { kind, name: name.to_owned(), why: why.into(), is_failure: false, is_left_out: false }
+    }
+
+    fn left_out(kind: &'static str, name: &str, why: impl Into<String>) -> Self {
+        Self { is_left_out: true, ..Self::new(kind, name, why) }
     }
 
     pub(super) fn failure(kind: &'static str, name: &str, why: impl Into<String>) -> Self {
@@ -79,22 +86,19 @@ impl Plan {
                     validate_only,
                 });
             } else if !file.is_export() && !BUILT_IN.contains(&exchange.name.as_str()) {
-                let why = "names that begin with amq. are reserved for the server: rename it";
-                plan.notes.push(Note::new("exchange", &exchange.name, why));
+                plan.notes.push(Note::left_out("exchange", &exchange.name, IS_RESERVED));
             } else if let Some(kind) =
                 built_in_type(&exchange.name).filter(|kind| *kind != exchange.kind)
             {
                 let why = format!("it is built in, with the type {kind}: choose another name");
-                plan.notes.push(Note::new("exchange", &exchange.name, why));
+                plan.notes.push(Note::left_out("exchange", &exchange.name, why));
             }
         }
         for queue in file.queues.iter().filter(|one| is_here(&one.vhost)) {
             if queue.name.starts_with(RESERVED) {
-                plan.notes.push(Note::new(
-                    "queue",
-                    &queue.name,
-                    "RabbitMQ named it; its client declares a new one",
-                ));
+                let generated = "RabbitMQ named it; its client declares a new one";
+                let why = if file.is_export() { generated } else { IS_RESERVED };
+                plan.notes.push(Note::left_out("queue", &queue.name, why));
                 continue;
             }
             let (arguments, policy) =
@@ -126,7 +130,7 @@ impl Plan {
                     plan.notes.push(Note::failure("binding", &name_of(&request), why));
                 }
             } else if !request.to_exchange && request.destination.starts_with(RESERVED) {
-                plan.notes.push(Note::new(
+                plan.notes.push(Note::left_out(
                     "binding",
                     &name_of(&request),
                     "RabbitMQ named its queue",
@@ -141,7 +145,7 @@ impl Plan {
                 "vhost-limits" => "set limits with `geminga policy set`".to_owned(),
                 component => format!("there is no {component}: move its messages with a client"),
             };
-            plan.notes.push(Note::new("parameter", &parameter.name, why));
+            plan.notes.push(Note::left_out("parameter", &parameter.name, why));
         }
         plan.policies = policies;
         plan

@@ -40,6 +40,11 @@ pub(crate) fn is_queue_argument(name: &str) -> bool {
     name.strip_prefix("x-").is_some_and(|key| lists.iter().any(|keys| has(keys, key)))
 }
 
+/// Whether it has an effect here, or needs none.
+pub(crate) fn is_policy_key(key: &str) -> bool {
+    [OF_QUEUES, OF_EXCHANGES, NEEDLESS].iter().any(|keys| has(keys, key))
+}
+
 /// A virtual host's policies and operator policies, each with the highest priority first.
 #[derive(Debug, Default)]
 pub(super) struct Policies([Vec<(Policy, Regex)>; 2]);
@@ -127,10 +132,8 @@ fn compiled(mut policies: Vec<Policy>, notes: &mut Vec<Note>) -> Vec<(Policy, Re
     policies.sort_by_key(|policy| (Reverse(policy.priority), policy.name.clone()));
     let mut usable = Vec::new();
     for policy in policies {
-        let is_known =
-            |key: &str| [OF_QUEUES, OF_EXCHANGES, NEEDLESS].iter().any(|keys| has(keys, key));
         let unknown = Vec::from_iter(
-            policy.definition.keys().map(String::as_str).filter(|key| !is_known(key)),
+            policy.definition.keys().map(String::as_str).filter(|key| !is_policy_key(key)),
         );
         if !unknown.is_empty() {
             let why = format!("these keys have no equivalent: {}", unknown.join(", "));

@@ -14,7 +14,7 @@ use kube::{CustomResourceExt, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{fields::Fields, spellings::is_alike, yaml::Node};
+use super::{fields::Fields, rabbitmq::check_policy_keys, spellings::is_alike, yaml::Node};
 use crate::amqp::{UNKNOWN, is_queue_argument};
 
 pub(super) const KINDS: &str = "Tenant, TopicNamespace, Topic, Subscription, Schema, AmqpExchange, AmqpQueue, AmqpBinding or AmqpPolicy";
@@ -126,6 +126,9 @@ fn checked(
     for (key, _) in arguments.into_iter().flatten().filter(|(key, _)| !is_queue_argument(key)) {
         let place = fields.place(&format!("spec.arguments.{key}"));
         fields.warnings.push(format!("{place} {UNKNOWN}"));
+    }
+    if kind == "AmqpPolicy" {
+        check_policy_keys(&spec["definition"], "spec.definition", fields)?;
     }
     let of_metadata = read["metadata"]["namespace"].as_str().filter(|name| !name.is_empty());
     resolve_names(&mut spec, of_metadata, has_namespace, fields)?;

@@ -175,7 +175,8 @@ impl Declarations {
             for declared in schemas::in_order(&self.schemas) {
                 rows.push(run.schema(declared).await?);
             }
-            let (admin, options) = (run.client.admin(), Options { is_dry_run, has_users: false });
+            let admin = run.client.admin();
+            let options = Options { is_dry_run, has_users: false, is_strict: true };
             Box::pin(amqp::apply(&admin, &self.definitions, options, &mut ends, rows)).await?;
             for declared in bindings {
                 rows.push(run.resource(declared, &mut ends).await?);

@@ -7,7 +7,7 @@ use super::{
     kinds::KINDS,
     yaml::{Content, Node},
 };
-use crate::amqp::{Definitions, Document, UnknownFields};
+use crate::amqp::{Definitions, Document, UnknownFields, is_policy_key};
 
 const UNCHECKED_SECTIONS: [&str; 5] =
     ["vhosts", "parameters", "users", "permissions", "topic_permissions"];
@@ -68,8 +68,14 @@ pub(super) fn read(file: &str, document: &Node) -> Result<Document, String> {
     let mut places = Vec::new();
     for (section, items) in read.as_object().into_iter().flatten() {
         for (index, item) in items.as_array().into_iter().flatten().enumerate() {
-            // Each item is read alone first, because serde's errors have no place.
             let path = format!("{section}[{index}]");
+            if section == "policies" && !is_export {
+                check_policy_keys(&item["definition"], &format!("{path}.definition"), &fields)?;
+            } else if item["component"] == "operator_policy" && !is_export {
+                let path = format!("{path}.value.definition");
+                check_policy_keys(&item["value"]["definition"], &path, &fields)?;
+            }
+            // Each item is read alone first, because serde's errors have no place.
             let alone: Definitions = serde_json::from_value(json!({section: [item]}))
                 .map_err(|error| fields.mistake(&path, error))?;
             places.extend(alone.only_object().map(|object| (object, fields.place(&path))));
@@ -79,6 +85,18 @@ pub(super) fn read(file: &str, document: &Node) -> Result<Document, String> {
         serde_json::from_value(read).map_err(|error| fields.mistake("", error))?;
     definitions.hosts(None, Some("/")).map_err(|why| fields.mistake("", why))?;
     Ok(Document { definitions, place: fields.place(""), places, warnings })
+}
+
+/// The server stores a policy with any keys, so a misspelt limit would be no limit.
+pub(super) fn check_policy_keys(
+    definition: &Value,
+    path: &str,
+    fields: &Fields,
+) -> Result<(), String> {
+    let mut keys = definition.as_object().into_iter().flat_map(|table| table.keys());
+    let Some(key) = keys.find(|key| !is_policy_key(key)) else { return Ok(()) };
+    let why = format!("the key {key} would have no effect: correct or remove it");
+    Err(fields.mistake(&format!("{path}.{key}"), why))
 }
 
 /// An operator policy is a parameter, so the schema cannot describe it.
