@@ -37,7 +37,11 @@ kinds! {
     StartFailed: "bookie did not start at once",
     DiskWiped: "disk replaced by an empty one (D7)",
     Damage: "bit flipped, reads failed or file lost",
+    RunLost: "run lost while every ledger was whole (D15)",
     DiskFull: "disk full",
+    DiskSlow: "disk whose syncs take seconds (D16)",
+    DiskHung: "disk hung for a while (D16)",
+    DiskHungForGood: "disk hung for good, under a bookie that lives (D16)",
     NoDescriptors: "disk refused to open files",
     ClockJump: "wall clock jumped",
     ClientKilled: "client or owner killed",
@@ -92,6 +96,7 @@ kinds! {
     FinalMoved: "slot of a final fragment of an open ledger changed (A2)",
     HelperFenced: "listed ledger without an owner fenced for repair (A3)",
     LostDeclared: "incarnation declared lost (A1, D7)",
+    HungLost: "incarnation declared lost while its disk hangs (A1)",
     LostForgotten: "incarnation not called lost any more (A1)",
     Vanished: "bookie lost for good",
     Drained: "bookie drained, its cookie removed (DC1)",
@@ -378,7 +383,10 @@ impl Coverage {
                 self.saw(Seen::ExplicitNo)
             }
             Event::Listing { listed: false, .. } => self.saw(Seen::Unlisted),
-            Event::LostKey { there, .. } => {
+            Event::LostKey { at, there } => {
+                if *there && before.hung_disks.hangs(*at) {
+                    self.saw(Seen::HungLost);
+                }
                 self.saw(if *there { Seen::LostDeclared } else { Seen::LostForgotten });
             }
             Event::RecoveryBegun { ledger, epoch: 0 } if before.copies.is_listed(*ledger) => {

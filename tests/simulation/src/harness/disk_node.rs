@@ -1,4 +1,4 @@
-//! A node with the real bookie, on a disk in memory that loses power, fails, flips bits, loses files and fills up.
+//! A node with the real bookie, on a disk in memory that loses power, fails, flips bits, loses files, fills up and hangs.
 
 use std::{
     collections::BTreeMap,
@@ -18,12 +18,19 @@ use geminga_bookie::{
 use geminga_metadata::{FaultPlan, LeaseKeeper};
 use geminga_proto::ids::Incarnation;
 use geminga_runtime::{
-    disk::{Disk, DiskFile, Fault, Faults, FaultyDisk, MemoryDisk, OpenMode},
+    disk::{Disk, DiskFile, Fault, Faults, FaultyDisk, MemoryDisk, OpenMode, SharedDisk},
     io::Io,
     random::Random,
 };
 
-use super::{coverage::Seen, history::History, nodes::Life, store_view::StoreView, world::World};
+use super::{
+    coverage::Seen,
+    history::{Event, History},
+    nodes::Life,
+    slow_syncs::{HANGS, SlowSyncs},
+    store_view::StoreView,
+    world::World,
+};
 
 /// The capacity of a disk that is not full.
 const CAPACITY_BYTES: u64 = 256 << 20;
@@ -41,6 +48,8 @@ pub(crate) struct DiskNode {
     crash: Arc<Countdown>,
     /// The maximum duration of a disk call, in microseconds; 0 for none.
     slow_us: u64,
+    /// Only in runs whose disks may hang, since each group of their journals costs a thread.
+    slow_syncs: Option<SlowSyncs>,
     bookie: Option<Bookie>,
     /// The incarnation of the directory, and whether its bytes were ever changed.
     last: Option<Incarnation>,
@@ -79,6 +88,7 @@ impl DiskNode {
             store: world.store_view(FaultPlan::default()),
             crash: Arc::new(Countdown { left: AtomicI64::new(-1), history: world.history.clone() }),
             slow_us: [0, 3_000, 20_000, 100_000][random.below(4) as usize],
+            slow_syncs: None,
             bookie: None,
             last: None,
             damaged: false,
@@ -113,6 +123,20 @@ impl DiskNode {
         self.config.gc_share_max = 1.0;
     }
 
+    /// From the next start on, the journal's syncs can be delayed.
+    pub(crate) fn allow_slow_syncs(&mut self, world: &World) {
+        self.slow_syncs = Some(SlowSyncs::new(world.ether.clone()));
+    }
+
+    /// Each sync of the journal takes this long, until the process ends.
+    pub(crate) fn delay_syncs(&self, world: &World, delay: Duration) {
+        let (Some(syncs), Some(at)) = (&self.slow_syncs, self.last) else { return };
+        let (hung, hangs) = (syncs.set(delay) == HANGS, delay == HANGS);
+        if hung != hangs {
+            world.history.record(Event::DiskHangs { at: at.0, hangs });
+        }
+    }
+
     /// The lease of its registration, while it serves.
     pub(crate) fn lease(&self) -> Option<LeaseKeeper> {
         self.bookie.as_ref().map(|bookie| bookie.lease().clone())
@@ -125,9 +149,15 @@ impl DiskNode {
         }
         world.begin().await;
         self.metrics = BookieMetrics::default();
+        let disk: SharedDisk =
+            Arc::new(FaultyDisk::over_memory(self.disk.clone(), self.faults.clone()));
+        let (disk, journal_io) = match &self.slow_syncs {
+            Some(syncs) => (syncs.over(disk), Io::lockstep(1)),
+            None => (disk, self.io()),
+        };
         let parts = BookieParts {
-            disk: Arc::new(FaultyDisk::over_memory(self.disk.clone(), self.faults.clone())),
-            journal_io: self.io(),
+            disk,
+            journal_io,
             read_io: self.io(),
             maintenance_io: self.io(),
             store: Arc::new(self.store.clone()),
@@ -185,6 +215,7 @@ impl DiskNode {
     /// Ends the process. With a power cut unsynced bytes are lost as well, all of them or by sectors.
     fn lose(&mut self, world: &World, power_cut: bool) {
         self.crash.left.store(-1, Ordering::Relaxed);
+        self.delay_syncs(world, Duration::ZERO);
         if !power_cut {
             return self.disk.kill();
         }
@@ -225,11 +256,24 @@ impl DiskNode {
         let Some((name, bits)) = self.damageable() else { return };
         let bit = self.random.below(bits);
         if bit.is_multiple_of(2) && self.is_removable(&name) {
-            let done = self.disk.remove(&name).is_ok();
-            return world.history.note(format!("{name} of {} is lost: {done}", self.config.id));
+            return self.lose_file(world, &name);
         }
         let done = self.disk.flip_bit(&name, bit).is_ok();
         world.history.note(format!("bit {bit} of {name} of {} flips: {done}", self.config.id));
+    }
+
+    /// The name of one of its runs.
+    pub(crate) fn any_run(&self) -> Option<String> {
+        let mut names = self.disk.list().ok()?;
+        self.random.shuffle(&mut names);
+        names.into_iter().find(|name| name.starts_with("run-"))
+    }
+
+    /// Removes a file, if it exists.
+    pub(crate) fn lose_file(&mut self, world: &World, name: &str) {
+        self.damaged = true;
+        let done = self.disk.remove(name).is_ok();
+        world.history.note(format!("{name} of {} is lost: {done}", self.config.id));
     }
 
     /// Whether it is a run, a table of rows, or a journal file before the last two, of which the newest may be empty.

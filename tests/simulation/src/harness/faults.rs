@@ -13,6 +13,7 @@ use super::{
     nodes::Nodes,
     operator::Operator,
     plan,
+    slow_syncs::HANGS,
     store_view::StoreView,
     world::{ClientNode, World},
 };
@@ -31,6 +32,8 @@ pub(crate) struct Faults {
     victim: Option<(usize, Incarnation)>,
     /// Whether bytes may change on disks.
     pub(crate) damages: bool,
+    /// Whether syncs may be slow, or hang.
+    pub(crate) delays_syncs: bool,
     /// The operator, in runs that have one.
     pub(crate) operator: Option<Operator>,
     mending: Vec<(Instant, Mend)>,
@@ -44,6 +47,7 @@ enum Mend {
     Calm,
     Resume(u32),
     Capacity(usize),
+    Syncs(usize),
 }
 
 /// A process as the faults see it: its links, its views of the store, and how the store fails when nothing is broken.
@@ -80,6 +84,7 @@ impl Faults {
             gap_ms,
             victim: None,
             damages: true,
+            delays_syncs: false,
             operator: None,
             mending: Vec::new(),
         }
@@ -136,6 +141,9 @@ impl Faults {
         let client = self.random.below(self.clients.len() as u64) as usize;
         if self.nodes.is_gone(node) {
             return;
+        }
+        if self.delays_syncs && self.nodes.is_up(node) && self.random.chance(0.15) {
+            return self.delay_syncs(node);
         }
         let number = self.clients[client].number;
         let at = self.nodes.incarnation(node);
@@ -222,6 +230,18 @@ impl Faults {
         }
     }
 
+    /// Makes a disk slow, or hangs it. A hang for good counts as a loss, because that bookie can no longer be fenced.
+    fn delay_syncs(&mut self, node: usize) {
+        let may_go = self.operator.as_ref().is_some_and(|it| it.may_go(&self.nodes, node));
+        if may_go && self.losses > 0 && self.random.chance(0.5) {
+            self.losses -= 1;
+            return self.nodes.hang_for_good(node);
+        }
+        let slow = Duration::from_millis(1_000 + self.random.below(11_000));
+        self.nodes.delay_syncs(node, if self.random.chance(0.5) { HANGS } else { slow });
+        self.later([5_000, 20_000, 60_000][self.random.below(3) as usize], Mend::Syncs(node));
+    }
+
     /// Changes bytes on a disk. That counts as a loss, unless the same disk was damaged before.
     async fn damage(&mut self, node: usize) {
         let node = match self.victim {
@@ -270,6 +290,7 @@ impl Faults {
                 self.world.network.resume(client);
             }
             Mend::Calm => self.world.network.set_weather(Default::default()),
+            Mend::Syncs(node) => self.nodes.delay_syncs(node, Duration::ZERO),
             Mend::Capacity(node) => self.nodes.fill(node, false).await,
         }
     }

@@ -110,6 +110,11 @@ pub(crate) enum Event {
     DiskLost {
         at: u32,
     },
+    /// The syncs of this incarnation's disk begin to hang, or no longer do.
+    DiskHangs {
+        at: u32,
+        hangs: bool,
+    },
 
     LedgerPut {
         ledger: u64,
@@ -193,6 +198,12 @@ pub(crate) enum Event {
         at: u32,
         ledger: u64,
     },
+    /// An inspection found this incarnation registered as writable, while the store and the network work.
+    Writable {
+        at: u32,
+    },
+    /// An inspection found no ledger listed and no incarnation lost, while the store and the network work.
+    ReportedWhole,
     /// The ledger was listed, or its listing was removed.
     Listing {
         ledger: u64,

@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    checks::copies_finals,
+    checks::{copies_finals, hung_disks::WRITABLE_MS_MAX},
     faults::Faults,
     history::{Event, LedgerState, LedgerValue},
     ledger_run,
@@ -25,6 +25,7 @@ use super::{
     observe::claim,
     operator::Operator,
     plan::{ClusterPlan, LedgerPlan, MaintenancePlan},
+    slow_syncs::HANGS,
     world::{ClientNode, World},
 };
 
@@ -35,14 +36,18 @@ const LANDED: Duration = Duration::from_secs(25);
 /// Pause after which GC looks again at a copy that it is about to drop (G1).
 const AGAIN_AFTER: Duration = Duration::from_secs(20);
 
-/// The whole run; returns the processes that still run at its end.
-pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
+/// The whole run; returns the processes that still run at its end. In every fourth seed disks are also slow, or hang.
+pub(crate) async fn run(world: &Arc<World>, seed: u64) -> Vec<ClientNode> {
+    let delays_syncs = seed.is_multiple_of(4);
     let mut cluster = ClusterPlan::draw(&world.random.fork());
     let plan = MaintenancePlan::draw(&world.random.fork(), &mut cluster);
     world.history.note(format!("{cluster:?} {plan:?}"));
     let ensemble = cluster.quorum.0;
     let mut nodes = Nodes::new(world, Form::Disk, cluster.bookies);
     nodes.keep_up(Maintenance::draw(world, cluster.bookies, ensemble));
+    if delays_syncs {
+        nodes.allow_slow_syncs();
+    }
     for node in cluster.late_bookies..cluster.bookies {
         nodes.start(node).await;
     }
@@ -69,6 +74,7 @@ pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
             maintenance.map_or_else(Vec::new, |maintenance| maintenance.targets(&faults.nodes));
         faults.clients.extend(targets);
         (faults.damages, faults.operator) = (plan.damages, Some(operator));
+        faults.delays_syncs = delays_syncs;
         (nodes, losses, operator) = faults.run_with_operator(until).await;
         world.history.note("healing");
         world.heal();
@@ -81,9 +87,18 @@ pub(crate) async fn run(world: &Arc<World>) -> Vec<ClientNode> {
         clients.push(healer.clone());
         ledger_run::read_everything(world, &healer).await;
         become_whole(world, &operator, &healer).await;
+        if delays_syncs {
+            hang_one_disk(world, &nodes).await;
+            become_whole(world, &operator, &healer).await;
+        }
         nodes.check_space().await;
         if world.history.violation().is_some() {
             break;
+        }
+        // Random damage almost never removes a run.
+        let is_last = round + 1 == plan.rounds;
+        if is_last && cluster.quorum.2 > 1 && nodes.lose_run().await {
+            become_whole(world, &operator, &healer).await;
         }
         if !plan.damages {
             losses = cluster.quorum.2 - 1;
@@ -133,12 +148,30 @@ async fn set_claim(world: &World, claimed: bool) {
     world.observed.txn(Txn::new().then(op)).await.expect("the store below its faults works");
 }
 
+/// Hangs a disk while the store works, so that its bookie has no excuse for a wrong registration (D16).
+async fn hang_one_disk(world: &World, nodes: &Nodes) {
+    let random = world.random.fork();
+    let node = random.below(nodes.count() as u64) as usize;
+    nodes.delay_syncs(node, HANGS);
+    for pause_ms in [WRITABLE_MS_MAX + 1, random.below(60_000)] {
+        sleep(Duration::from_millis(pause_ms)).await;
+        let registered: Vec<wire::Available> = values(world, keys::availables()).await;
+        for bookie in registered.iter().filter(|bookie| bookie.writable) {
+            world.history.record(Event::Writable { at: bookie.incarnation });
+        }
+    }
+    nodes.delay_syncs(node, Duration::ZERO);
+}
+
 /// Waits until everything is repaired, in time (I20), and checks that every copy is where the metadata says (I5).
 async fn become_whole(world: &Arc<World>, operator: &Operator, healer: &ClientNode) {
     let deadline = Instant::now() + WHOLE_TIMEOUT;
     while world.history.violation().is_none() {
         let mut left = names(world, keys::under_replicateds()).await;
         left.extend(names(world, keys::losts()).await);
+        if left.is_empty() {
+            world.history.record(Event::ReportedWhole);
+        }
         left.extend(operator.unfinished(world).await.iter().map(|n| format!("drain of {n}")));
         if left.is_empty() {
             let short = world.history.with_checks(|checks| {
@@ -184,7 +217,7 @@ async fn names(world: &World, prefix: Key) -> Vec<String> {
     page.items.iter().map(|item| item.key.to_string()).collect()
 }
 
-/// The first slot that lacks a copy, or cannot return one that it lists.
+/// The first slot that lacks a copy, cannot return one that it lists, or is on a disk that hangs.
 async fn every_copy(world: &World, ledgers: Vec<(u64, LedgerValue)>) -> Option<String> {
     for (ledger, value) in &ledgers {
         dropped(world, *ledger, value).await;
@@ -196,6 +229,9 @@ async fn every_copy(world: &World, ledgers: Vec<(u64, LedgerValue)>) -> Option<S
             for (slot, at) in slots.iter().enumerate() {
                 if *at == 0 {
                     return Some(format!("slot {slot} of ledger {ledger} is vacant"));
+                }
+                if world.history.with_checks(|checks| checks.hung_disks.hangs(*at)) {
+                    return Some(format!("ledger {ledger} names {at}, whose disk hangs"));
                 }
                 if first == end {
                     continue;

@@ -33,6 +33,7 @@ pub(crate) mod restore_run;
 pub(crate) mod run;
 pub(crate) mod seeds;
 pub(crate) mod segment_run;
+mod slow_syncs;
 pub(crate) mod store_view;
 pub(crate) mod transactions;
 pub(crate) mod world;

@@ -13,7 +13,8 @@ use geminga_proto::ids::Incarnation;
 
 use super::{
     coverage::Seen, disk_node::DiskNode, history::Event, maintenance::Maintenance,
-    memory_node::MemoryNode, observe::ObservedBookie, store_view::StoreView, world::World,
+    memory_node::MemoryNode, observe::ObservedBookie, slow_syncs::HANGS, store_view::StoreView,
+    world::World,
 };
 
 /// The kind of bookies in a run.
@@ -40,7 +41,7 @@ struct Node {
     incarnation: Incarnation,
     /// Whether the bookie serves; cleared when it fails.
     up: Arc<AtomicBool>,
-    /// Whether the node never comes back: lost for good, or drained.
+    /// Whether the node never comes back: lost for good, drained, or with a disk that hangs for good.
     gone: bool,
 }
 
@@ -102,6 +103,42 @@ impl Nodes {
             }
         }
         self.maintenance = Some(maintenance);
+    }
+
+    /// From their next start on, the syncs of all disks can be delayed.
+    pub(crate) fn allow_slow_syncs(&mut self) {
+        for node in &mut self.nodes {
+            if let Body::Disk(body) = &mut node.body {
+                body.allow_slow_syncs(&self.world);
+            }
+        }
+    }
+
+    /// Each sync of a serving bookie's journal takes this long, until its process ends.
+    pub(crate) fn delay_syncs(&self, node: usize, delay: Duration) {
+        let Body::Disk(body) = &self.nodes[node].body else { return };
+        if self.is_gone(node) || !self.is_up(node) {
+            return;
+        }
+        if delay == HANGS {
+            self.world.history.saw(Seen::DiskHung);
+        } else {
+            self.world.history.saw_if(!delay.is_zero(), Seen::DiskSlow);
+            self.world.history.note(format!("a sync of bookie {node} takes {delay:?}"));
+        }
+        body.delay_syncs(&self.world, delay);
+    }
+
+    /// The disk completes no sync any more. The process keeps its lease, and no other fault strikes it.
+    pub(crate) fn hang_for_good(&mut self, node: usize) {
+        let (world, this) = (&self.world, &mut self.nodes[node]);
+        let Body::Disk(body) = &mut this.body else { return };
+        world.history.saw(Seen::DiskHungForGood);
+        world.history.note(format!("the disk of bookie {node} hangs for good"));
+        body.mend();
+        body.fill(false);
+        body.delay_syncs(world, HANGS);
+        this.gone = true;
     }
 
     /// Whether the node never comes back.
@@ -211,6 +248,26 @@ impl Nodes {
         }
     }
 
+    /// Restarts the first bookie that has a run, without that file. False if none has one.
+    pub(crate) async fn lose_run(&mut self) -> bool {
+        let mut working =
+            (0..self.count()).filter(|node| self.is_up(*node) && !self.is_gone(*node));
+        let found = working.find_map(|node| match &self.nodes[node].body {
+            Body::Memory(_) => None,
+            Body::Disk(body) => Some((node, body.any_run()?)),
+        });
+        let Some((node, run)) = found else { return false };
+        self.kill(node, false).await;
+        let (world, this) = (&self.world, &mut self.nodes[node]);
+        world.history.saw(Seen::RunLost);
+        world.history.record(Event::DiskLost { at: this.incarnation.0 });
+        if let Body::Disk(body) = &mut this.body {
+            body.lose_file(world, &run);
+        }
+        self.heal().await;
+        true
+    }
+
     /// Fills the disk, or frees its space again.
     pub(crate) async fn fill(&mut self, node: usize, full: bool) {
         let (world, this) = (&self.world, &mut self.nodes[node]);
@@ -252,7 +309,8 @@ impl Nodes {
             if body.has_moved() {
                 self.world.history.saw(Seen::EntriesMoved);
             }
-            if let Some(congestion) = body.congestion().filter(|_| self.is_up(number)) {
+            let works = self.is_up(number) && !self.is_gone(number);
+            if let Some(congestion) = body.congestion().filter(|_| works) {
                 self.world.history.fail("space", format!("bookie {number} keeps {congestion}"));
             }
         }
@@ -265,6 +323,9 @@ impl Nodes {
                 continue;
             }
             self.fill(node, false).await;
+            if let Body::Disk(body) = &self.nodes[node].body {
+                body.delay_syncs(&self.world, Duration::ZERO);
+            }
             if let Body::Disk(body) = &mut self.nodes[node].body
                 && body.mend()
             {

@@ -58,7 +58,7 @@ impl Operator {
     }
 
     /// Whether enough bookies stay without this node.
-    fn may_go(&self, nodes: &Nodes, node: usize) -> bool {
+    pub(crate) fn may_go(&self, nodes: &Nodes, node: usize) -> bool {
         let stays = |node: &usize| !nodes.is_gone(*node) && !self.wished.contains(node);
         self.takes_away && stays(&node) && (0..nodes.count()).filter(stays).count() > self.ensemble
     }

@@ -145,7 +145,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Mirrors(trial) => Box::pin(mirrors::run(&world, trial)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
-                    let clients = maintenance_run::run(&world).await;
+                    let clients = maintenance_run::run(&world, seed).await;
                     end(&world, clients).await;
                 }
             }

@@ -3,6 +3,7 @@
 //! - [`ledger`]: I1, I2, I3, I4, I6, I9 and the legal steps of ledger metadata (MD4)
 //! - [`bookie`]: I7, I8
 //! - [`copies`]: I5, and what auto-recovery must not do (A3, DC1)
+//! - [`hung_disks`]: D16, and that reported redundancy is real
 //! - [`dispatch`]: I11 by key, I12 and I14, for what a dispatcher delivers
 //! - [`segment`]: I10 to I14, and that a ledger list and its ledgers change together (M2)
 //! - [`application`]: what the users of a topic expect
@@ -22,6 +23,7 @@ mod bookie;
 mod copies;
 mod dispatch;
 pub(crate) mod half;
+pub(crate) mod hung_disks;
 mod kafka;
 mod ledger;
 pub(crate) mod mirrors;
@@ -81,6 +83,7 @@ pub(crate) struct Checks {
     pub(crate) ledgers: ledger::LedgerChecks,
     pub(crate) bookies: bookie::BookieChecks,
     pub(crate) copies: copies::CopyChecks,
+    pub(crate) hung_disks: hung_disks::HungDiskChecks,
     pub(crate) segments: segment::SegmentChecks,
     dispatch: dispatch::DispatchChecks,
     application: application::ApplicationChecks,
@@ -108,6 +111,7 @@ impl Checks {
         self.ledgers.observe(event)?;
         self.bookies.observe(number, at_us, event)?;
         self.copies.observe(event, &self.ledgers)?;
+        self.hung_disks.observe(at_us / 1_000, event, &self.ledgers)?;
         self.dispatch.observe(event)?;
         self.segments.observe(number, event, &self.ledgers)
     }

@@ -456,3 +456,29 @@ fn m2_a_list_that_is_ahead_of_its_ledgers_is_found() {
     assert_eq!(judge(vec![open([1, 2, 3]), list(false, Some(8))]), Some("M2"));
     assert_eq!(judge(vec![open([1, 2, 3]), closed(-1), list(true, Some(8))]), None);
 }
+
+/// The first broken invariant of these events, each at its second. The ledger is on 1, 2 and 3, and the disk of 3 hangs from the start.
+fn judge_hung(events: Vec<(u64, Event)>) -> Option<&'static str> {
+    let mut checks = Checks::default();
+    let start = [(0, open([1, 2, 3])), (0, Event::DiskHangs { at: 3, hangs: true })];
+    let mut events = start.into_iter().chain(events);
+    let broken = events.find_map(|(at_s, event)| checks.observe(0, at_s * 1_000_000, &event).err());
+    broken.map(|violation| violation.invariant)
+}
+
+#[test]
+fn d16_a_writable_bookie_whose_disk_has_long_hung_is_found() {
+    let (writable, works) = (|at| Event::Writable { at }, Event::DiskHangs { at: 3, hangs: false });
+    assert_eq!(judge_hung(vec![(20, writable(3)), (21, writable(2))]), None);
+    assert_eq!(judge_hung(vec![(20, works), (21, writable(3))]), None);
+    assert_eq!(judge_hung(vec![(21, writable(3))]), Some("D16"));
+}
+
+#[test]
+fn redundancy_that_keeps_counting_a_hung_disk_is_found() {
+    let around = |event| vec![(10, Event::ReportedWhole), (20, event), (131, Event::ReportedWhole)];
+    assert_eq!(judge_hung(around(Event::DiskHangs { at: 3, hangs: false })), None);
+    assert_eq!(judge_hung(around(Event::LostKey { at: 3, there: true })), None);
+    assert_eq!(judge_hung(around(open([1, 2, 4]))), None);
+    assert_eq!(judge_hung(around(Event::ReportedWhole)), Some("redundancy"));
+}
