@@ -39,7 +39,7 @@ impl Bookie {
     /// Locks the directory, checks the cookie (D7), replays the journal (D3-D6), registers, and serves. Takes as long as
     /// `start_timeout` when the metadata store does not answer.
     ///
-    /// Not cancel-safe: a dropped start may leave tasks behind, which end with the runtime. The bookie can be started again.
+    /// A dropped start ends like a kill, and the bookie can be started again.
     ///
     /// # Errors
     /// [`StartError`]. The bookie has then served no request.
@@ -61,8 +61,10 @@ impl Bookie {
         let started = start::start(parts).await?;
         let cluster = started[0].cluster.id.clone();
         let disks: Disks = started.iter().map(|disk| Arc::clone(&disk.shared)).collect();
-        let served = Self::serve(&disks, started, &random).await;
-        let keeper = served.inspect_err(|_| disks[0].end(None))?;
+        let mut unfinished = EndsOnDrop(Some(&disks[0]));
+        let keeper = Self::serve(&disks, started, &random).await?;
+        unfinished.0 = None;
+        drop(unfinished);
         let (bookie_id, incarnation) =
             (disks[0].config.id.as_str(), disks[0].identity.incarnation.0);
         tracing::info!(bookie_id, incarnation, cluster, disks = disks.len(), "bookie serves");
@@ -102,7 +104,8 @@ impl Bookie {
             served.map_err(|error| StartError::from(error).on_disk(number, disks.len()))?;
         }
         let (shared, store) = (&disks[0], &disks[0].store);
-        critical(shared, "limbo", limbo::run(Arc::clone(shared)));
+        let has_lost_disk = disks.iter().any(|disk| disk.config.disks_on_volume > 1);
+        critical(shared, "limbo", limbo::run(Arc::clone(shared), has_lost_disk));
         let found = cookie::read_store(store, &shared.config.id).await?;
         let Some(found) = found else {
             return Err(cookie::absent(store, &shared.config.id).await?.into());
@@ -253,6 +256,17 @@ impl Bookie {
     /// The disk that stores a ledger's entries and its fence.
     pub(crate) fn disk_of(&self, ledger: LedgerId) -> &Arc<BookieState> {
         &self.disks()[self.disk_number(ledger)]
+    }
+}
+
+/// Ends a bookie whose start fails or is dropped.
+struct EndsOnDrop<'a>(Option<&'a BookieState>);
+
+impl Drop for EndsOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(disk) = self.0 {
+            disk.end(None);
+        }
     }
 }
 

@@ -171,6 +171,8 @@ const SEVERAL_DISKS: u32 = 2;
 const COOKIE: &str = "cookie";
 const PROVISIONAL: &str = "part-cookie";
 const FINAL_PART: &str = "part-cookie-final";
+/// The prefix of a subdirectory that serves as a lost disk. The disk's number follows it (D17).
+pub(crate) const SUBSTITUTE: &str = "disk-";
 /// The name of the lock file.
 pub(crate) const LOCK: &str = "lock";
 /// The counter that incarnation numbers come from.
@@ -187,10 +189,14 @@ pub(crate) enum Local {
     Empty,
 }
 
-/// Whether no bookie has served from this directory yet.
+/// Whether no bookie has served from this directory yet, nor from a substitute in it (D17). Blocking.
 #[must_use]
 pub fn is_new(directory: &Path) -> bool {
-    !directory.join(COOKIE).exists()
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let substitutes =
+        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SUBSTITUTE));
+    let mut all = substitutes.map(|entry| entry.path()).chain([directory.to_owned()]);
+    !all.any(|directory| directory.join(COOKIE).exists())
 }
 
 /// Reads the local cookie and compares it with what this bookie is meant to be. Blocking.

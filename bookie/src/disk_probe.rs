@@ -3,7 +3,11 @@
 //! A probe waits in the journal's queue like an add. If the journal has synced nothing else, its writer answers the probe by
 //! syncing a small file, so that an idle journal does not grow.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use geminga_ledger::ensemble::BookieHealth;
 use geminga_runtime::disk::{Disk, DiskFile, OpenMode, is_refusal};
@@ -30,7 +34,9 @@ pub(crate) struct ProbeFile {
 impl ProbeFile {
     /// Writes and syncs the file. A disk that refuses the write is read-only (D10), and any other error is fatal (D3). Blocking.
     pub(crate) fn sync(&mut self, shared: &BookieState) -> io::Result<()> {
-        match shared.run_here(|shared| self.write(&*shared.disk)) {
+        let written = shared.run_here(|shared| self.write(&*shared.disk));
+        shared.is_read_only.store(written.as_ref().is_err_and(is_read_only), Ordering::Relaxed);
+        match written {
             Err(error) if is_refusal(&error) => {
                 shared.core().ran_full |= error.kind() == io::ErrorKind::StorageFull;
                 Ok(())
@@ -60,6 +66,12 @@ impl ProbeFile {
         self.file = Some(file);
         Ok(())
     }
+}
+
+/// A disk reports a read-only file system as a full one, with the system's error inside.
+fn is_read_only(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ReadOnlyFilesystem)
 }
 
 /// Probes until cancelled.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use geminga_ledger::metadata::{LedgerMetadata, LedgerState};
-use geminga_metadata::{Op, StoreError, Txn, keys};
+use geminga_metadata::{Op, RangeRequest, StoreError, Txn, keys};
 use geminga_proto::{ids::LedgerId, storage::v1 as wire};
 use prost::Message;
 use tokio::time::Instant;
@@ -21,8 +21,9 @@ use crate::{auto_recovery::is_settled, journal::format::Bound, state::BookieStat
 /// The minimum pause between two checks. Checks take at most a tenth of the time.
 const SETTLED_EVERY: Duration = Duration::from_secs(60);
 
-/// Checks repeatedly until the limbo is settled.
-pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
+/// Checks repeatedly until the limbo is settled. A bookie that has lost a disk also waits for its refill, since whoever sees it
+/// settled may give up another bookie's copies (D17).
+pub(crate) async fn run(shared: Arc<BookieState>, has_lost_disk: bool) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let (mut took, own) = (Duration::ZERO, shared.identity.incarnation);
     let mut open = Vec::new();
@@ -35,6 +36,7 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
         let begun = Instant::now();
         if is_settled(&shared.store, own, bound, &mut open).await.unwrap_or(false)
             && record_settled(&shared, bound).await.is_ok()
+            && (!has_lost_disk || is_nothing_listed(&shared).await)
         {
             tracing::info!(
                 bookie_id = shared.config.id,
@@ -46,6 +48,11 @@ pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
         }
         took = begun.elapsed();
     }
+}
+
+async fn is_nothing_listed(shared: &BookieState) -> bool {
+    let first = RangeRequest { prefix: keys::under_replicateds(), after: None, limit: 1, at: None };
+    shared.store.range(first).await.is_ok_and(|page| page.items.is_empty())
 }
 
 fn encode(bound: Bound) -> Vec<u8> {

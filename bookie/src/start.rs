@@ -71,12 +71,13 @@ struct Joined {
 pub(crate) async fn start(disks: Vec<BookieParts>) -> Result<Vec<Started>, StartError> {
     let deadline = Instant::now() + disks[0].config.start_timeout;
     let (mut locks, mut changes_seen) = (Vec::new(), Vec::new());
-    for parts in &disks {
-        locks.push(lock(parts, deadline).await?);
+    for (disk, parts) in disks.iter().enumerate() {
+        locks.push(lock(parts, deadline).await.map_err(|error| error.on_disk(disk, disks.len()))?);
     }
     let cluster = cluster(&disks[0], deadline).await?;
-    for parts in &disks {
-        changes_seen.push(not_rolled_back(parts, &cluster, deadline).await?);
+    for (disk, parts) in disks.iter().enumerate() {
+        let seen = not_rolled_back(parts, &cluster, deadline).await;
+        changes_seen.push(seen.map_err(|error| error.on_disk(disk, disks.len()))?);
     }
     let identity = identify(&disks, &cluster, deadline).await?;
     let identity = join(&disks, &cluster, identity).await?;

@@ -222,6 +222,8 @@ pub(crate) struct BookieState {
     pub(crate) recent: Mutex<RecentGroups>,
     /// As the probes last found it (D16).
     pub(crate) disk_health: Mutex<BookieHealth>,
+    /// The last probe found the file system read-only, as after an error with `errors=remount-ro`.
+    pub(crate) is_read_only: AtomicBool,
     /// Wakes the journal's thread.
     pub(crate) journal_thread_wake: Condvar,
     /// Wakes the journal's task, if the journal has no thread.
@@ -286,6 +288,7 @@ impl BookieState {
             scheduler: Scheduler::new(parts.metrics.io_waits.clone()),
             recent: Mutex::default(),
             disk_health: Mutex::default(),
+            is_read_only: AtomicBool::new(false),
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),

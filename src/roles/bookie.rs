@@ -14,7 +14,10 @@ use geminga_ledger::{
 use geminga_runtime::{tls, watch};
 use tokio::net::TcpListener;
 
-use self::{auto_recovery::AutoRecovery, volumes::volume_set};
+use self::{
+    auto_recovery::AutoRecovery,
+    volumes::{are_new, volume_set},
+};
 use super::{
     Member, Memory, Missing, Process, cannot_listen, member_id, remote_bookies, start_again,
 };
@@ -29,8 +32,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     // Its buffers borrow nothing, so it only returns freed memory and warns.
     process.memory.watch(Default::default());
     let directories = directories(&process.settings)?;
-    let is_new = directories.iter().all(|directory| geminga_bookie::is_new(directory));
-    let member = if is_new { Member::NewBookie } else { Member::Bookie };
+    let member =
+        if are_new(directories.clone()).await { Member::NewBookie } else { Member::Bookie };
     let Some(cluster) = process.cluster(member).await? else { return Ok(()) };
 
     let listener = bind(&process, process.settings.parse("bookie.listen")?).await?;

@@ -14,7 +14,10 @@ use geminga_metadata::{
     Committed, Compare, Election, Key, Op, RangeRequest, StoreError, Txn, commit,
     keys::{self, ParsedKey},
 };
-use geminga_proto::{ids::Incarnation, storage::v1 as wire};
+use geminga_proto::{
+    ids::{Incarnation, LedgerId},
+    storage::v1 as wire,
+};
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
@@ -33,6 +36,8 @@ pub(crate) struct Auditor {
     picture: Option<Picture>,
     /// Bookies in limbo whose ledgers this auditor has listed.
     limbo_listed: BTreeMap<Incarnation, LimboBound>,
+    /// Those whose ledgers it has listed up to this one.
+    limbo_begun: Option<(BTreeMap<Incarnation, LimboBound>, LedgerId)>,
     /// The widest ensemble that the draining bookie was found in.
     ensemble: usize,
     /// The first of the two scans that must find no ledger naming this incarnation.
@@ -60,6 +65,7 @@ impl Auditor {
             absences: Absences::default(),
             picture: None,
             limbo_listed: BTreeMap::new(),
+            limbo_begun: None,
             ensemble,
             unnamed: None,
             check: Check { due, after: None },
@@ -148,10 +154,15 @@ impl Auditor {
             return Ok(false);
         }
         let earlier = self.picture.as_ref().map(|picture| picture.dues.scans);
-        let picture = Picture::scan(&self.parts, view, wanted, &limbo, earlier).await?;
+        let begun = self.limbo_begun.as_ref().filter(|(bookies, _)| *bookies == limbo);
+        let after = begun.map(|(_, ledger)| *ledger);
+        let picture = Picture::scan(&self.parts, view, wanted, &limbo, after, earlier).await?;
         *news = News::after(picture.scan.revision);
+        self.limbo_begun = picture.limbo_until.map(|ledger| (limbo.clone(), ledger));
         self.picture = Some(picture);
-        self.limbo_listed.extend(limbo);
+        if self.limbo_begun.is_none() {
+            self.limbo_listed.extend(limbo);
+        }
         Ok(true)
     }
 

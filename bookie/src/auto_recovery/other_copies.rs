@@ -20,6 +20,9 @@ pub(crate) async fn reason_to_keep(
     if view.paused {
         return Ok(Some("auto-recovery is paused".to_owned()));
     }
+    if !view.confirmed {
+        return Ok(Some("a restore is not confirmed".to_owned()));
+    }
     let mut affected: Vec<LedgerId> = Vec::new();
     let each = |ledger: &Versioned<LedgerMetadata>| {
         let LedgerMetadata { id, fragments, .. } = &ledger.value;
@@ -40,7 +43,13 @@ pub(crate) async fn reason_to_keep(
             return Ok(Some(format!("no working bookie shows all its entries of ledger {id}")));
         }
     }
-    Ok(None)
+    // A bookie that has answered may have started in limbo since the view was read.
+    let now = View::read(store).await?;
+    let has_new_limbo = now.registered.iter().any(|(incarnation, found)| {
+        let before = view.registered.get(incarnation);
+        before.is_some_and(|before| before.available.limbo != found.available.limbo)
+    });
+    Ok(has_new_limbo.then(|| "another bookie has just lost data".to_owned()))
 }
 
 /// Whether another working bookie has each acknowledged entry that the ledger assigns to `own`.
@@ -50,7 +59,7 @@ async fn is_copied(
     own: Incarnation,
     ledger: &Versioned<LedgerMetadata>,
 ) -> bool {
-    let metadata = &ledger.value;
+    let (metadata, timeout) = (&ledger.value, AutoRecoveryConfig::default().rpc_timeout);
     let is_peer = |holder: Incarnation| holder != own && view.is_working(holder);
     let is_open = matches!(metadata.state, LedgerState::Open | LedgerState::InRecovery(_));
     if is_open && metadata.last_fragment().names(own) {
@@ -59,14 +68,18 @@ async fn is_copied(
             let bound = view.registered.get(&holder).and_then(|found| found.available.limbo);
             bound.is_some_and(|bound| scan::is_in_limbo(ledger, holder, &bound))
         };
-        let mut others = metadata.last_fragment().holders().filter(|(_, holder)| *holder != own);
-        if metadata.quorum.ack() < 2
-            || !others.all(|(_, holder)| is_peer(holder) && !is_in_limbo(holder))
-        {
+        let last = metadata.last_fragment();
+        let others = last.holders().filter(|(_, holder)| *holder != own).count();
+        // The registration of a bookie that has stopped lasts as long as its lease, so each must answer.
+        let (first, slots) = (last.first_entry, last.slots.clone());
+        let part = plan::Part { first, end: first.next(), nonce: last.nonce, slots };
+        let is_sound = |holder: Incarnation| is_peer(holder) && !is_in_limbo(holder);
+        let answers = repair::survey(bookies, timeout, metadata.id, &[part], is_sound).await;
+        if metadata.quorum.ack() < 2 || answers.values().flatten().count() < others {
             return false;
         }
     }
-    let (finals, timeout) = (plan::parts(metadata), AutoRecoveryConfig::default().rpc_timeout);
+    let finals = plan::parts(metadata);
     let lists = repair::survey(bookies, timeout, metadata.id, &finals, is_peer).await;
     finals.iter().enumerate().all(|(at, part)| {
         let Some(slot) = part.slots.iter().position(|holder| *holder == Some(own)) else {

@@ -7,7 +7,7 @@ use geminga_metadata::{
     Change, StoreError,
     keys::{self, ParsedKey},
 };
-use geminga_proto::ids::Incarnation;
+use geminga_proto::ids::{Incarnation, LedgerId};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     view::View,
 };
 
-/// The most ledgers of bookies in limbo that one scan lists. The periodic check finds the others.
+/// The most ledgers of bookies in limbo that one scan lists. The next scan continues after them.
 const IN_LIMBO_MAX: usize = 100_000;
 
 /// The auditor's knowledge of the ledgers; see the module documentation.
@@ -29,17 +29,20 @@ pub(crate) struct Picture {
     pub(crate) scanned: Instant,
     pub(crate) candidates: Candidates,
     pub(crate) dues: Dues,
+    /// The last ledger in limbo that the scan has listed, if there are more.
+    pub(crate) limbo_until: Option<LedgerId>,
     /// The time when listings and deleted records were last processed.
     tended: Option<Instant>,
 }
 
 impl Picture {
-    /// Reads all ledgers, and lists those that these bookies in limbo may lack (D8).
+    /// Reads all ledgers, and lists those that these bookies in limbo may lack (D8), beginning after `limbo_after`.
     pub(crate) async fn scan(
         parts: &AutoRecoveryParts,
         view: &View,
         wanted: Wanted,
         limbo: &BTreeMap<Incarnation, LimboBound>,
+        limbo_after: Option<LedgerId>,
         earlier: Option<Scans>,
     ) -> Result<Self, StoreError> {
         let AutoRecoveryParts { store, clock, config, metrics, .. } = parts;
@@ -51,6 +54,7 @@ impl Picture {
             candidates.on_found(&ledger.value);
             dues.note(ledger);
             if in_limbo.len() < IN_LIMBO_MAX
+                && Some(ledger.value.id) > limbo_after
                 && limbo.iter().any(|(holder, bound)| scan::is_in_limbo(ledger, *holder, bound))
             {
                 in_limbo.push(ledger.value.id);
@@ -62,7 +66,8 @@ impl Picture {
         let pause = config.listing_pause_among(view.ids.len());
         let listed = listing::list(store, clock, &in_limbo, reason, pause).await?;
         metrics.listed_by_audit.inc_by(listed);
-        Ok(Self { scan, scanned: Instant::now(), candidates, dues, tended: None })
+        let limbo_until = in_limbo.get(IN_LIMBO_MAX - 1).copied();
+        Ok(Self { scan, scanned: Instant::now(), candidates, dues, limbo_until, tended: None })
     }
 
     pub(crate) fn note(&mut self, change: &Change) {

@@ -12,7 +12,7 @@ use super::{BookieParts, StartError, disks::combine, retry::with_retries};
 use crate::{
     config::BookieConfig,
     cookie,
-    cookie::{CookieError, DiskPosition, Identity, Local, Replace},
+    cookie::{CookieError, DiskPosition, Identity, Local, Replace, StoreCookie},
     crash_points::{CrashPoint, CrashPoints},
     disk_epoch,
     journal::format::{Bound, GroupBuilder},
@@ -70,9 +70,11 @@ pub(super) async fn join(
     let (generation, restore) = (cluster.generation, cluster.restore);
     if (identity.generation, identity.restore) == (generation, restore) {
         let mut here = Revision(0);
-        for parts in disks {
+        for (number, parts) in disks.iter().enumerate() {
             let (disk, wanted) = (parts.disk.clone(), cluster.clone());
-            let noted = parts.read_io.run(move || store_revision::noted(&*disk, &wanted)).await?;
+            let noted = parts.read_io.run(move || store_revision::noted(&*disk, &wanted)).await;
+            let noted =
+                noted.map_err(|error| StartError::from(error).on_disk(number, disks.len()))?;
             here = Revision(here.0.max(noted.0));
         }
         let in_store = parts.store.get(&keys::cluster()).await?.0;
@@ -101,7 +103,8 @@ pub(super) async fn join(
     Err(StartError::Store(format!("the restored cluster becomes generation {}", next.generation)))
 }
 
-/// Refuses the directory of a disk that was given up. Tells a restored store of the substitutes that are newer than its backup (D17).
+/// Refuses the directory of a disk that was given up, and writes the epochs to the store's cookie (D17). That tells a restored store
+/// of the substitutes that are newer than its backup, and fails a late transaction of an attempt to give up one of these disks.
 pub(super) async fn confirm_epochs(
     disks: &[BookieParts],
     deadline: Instant,
@@ -109,21 +112,25 @@ pub(super) async fn confirm_epochs(
     let [BookieParts { store, config, .. }, _, ..] = disks else { return Ok(()) };
     let read = with_retries(deadline, "the cookie", || cookie::read_store(store, &config.id));
     let Some(cookie) = read.await? else { return Ok(()) };
-    let (mut epochs, mut is_newer) = (Vec::<u64>::new(), false);
-    for (disk, parts) in disks.iter().enumerate() {
+    let epochs = epochs(disks).await?;
+    if let Some(disk) = given_up(&epochs, &cookie) {
+        return Err(CookieError::DiskLost { disk, why: cookie::GIVEN_UP.to_owned() }.into());
+    }
+    let has_substitutes = epochs.iter().any(|epoch| *epoch > 0);
+    Ok(disk_epoch::store(store, &cookie, if has_substitutes { epochs } else { Vec::new() }).await?)
+}
+
+async fn epochs(disks: &[BookieParts]) -> io::Result<Vec<u64>> {
+    let mut epochs: Vec<u64> = Vec::new();
+    for parts in disks {
         let directory = parts.disk.clone();
-        let epoch = parts.read_io.run(move || disk_epoch::read(&*directory)).await?;
-        let required = disk_epoch::required(&cookie, disk);
-        if epoch < required {
-            return Err(CookieError::DiskLost { disk, why: cookie::GIVEN_UP.to_owned() }.into());
-        }
-        is_newer |= epoch > required;
-        epochs.push(epoch);
+        epochs.push(parts.read_io.run(move || disk_epoch::read(&*directory)).await?);
     }
-    if is_newer {
-        disk_epoch::store(store, &cookie, epochs).await?;
-    }
-    Ok(())
+    Ok(epochs)
+}
+
+fn given_up(epochs: &[u64], cookie: &StoreCookie) -> Option<usize> {
+    (0..epochs.len()).find(|disk| epochs[*disk] < disk_epoch::required(cookie, *disk))
 }
 
 /// Finds out which incarnation the directories are; formats them if they are new (D7).
@@ -161,7 +168,12 @@ pub(super) async fn identify(
             }
             Some(found) => found.check(identity),
         };
-        let lost = repair && lacks_checkpoints(disks).await?;
+        let lost = match in_store.as_ref().filter(|_| repair) {
+            Some(found) => {
+                lacks_checkpoints(disks).await? || given_up(&epochs(disks).await?, found).is_some()
+            }
+            None => false,
+        };
         match fits {
             Ok(()) if !lost => return Ok(identity.clone()),
             Ok(()) => {}

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Bookie, BookieMetrics, BookieParts, CookieError, Ended, Place, StartError, VolumeSet, Volumes,
-    crash_points::{CrashPoint, CrashPoints},
+    crash_points::{CrashHook, CrashPoint, CrashPoints},
 };
 
 /// The bookie with two volumes.
@@ -359,4 +359,81 @@ async fn other_bookies_take_the_copies_that_do_not_fit_on_the_remaining_disk() {
         eventually!(180, cluster.is_whole(ledger).await);
         assert_eq!(cluster.holders(ledger).await.contains(&SICK), ledger % 2 == 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bookie_that_is_only_registered_does_not_count_as_a_copy_of_an_open_ledger() {
+    let mut cluster = Cluster::new(2).await;
+    let machine = Machine::new(&cluster, SICK);
+    machine.world.lock().config.disk_lost_after = Duration::from_secs(1);
+    let mut set = machine.process(&cluster);
+    serve(&mut cluster, SICK, &mut set, 0).await;
+    let writer = cluster.open(1).await;
+    append(&writer, 0..5).await;
+    cluster.kill(1);
+    cluster.kill(SICK);
+    machine.unmount(Place::own(1));
+    assert!(refusal(&mut set, 2).await.ends_with("its entries of ledger 1"));
+    assert!(cluster.registration(1).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_incarnation_is_taken_once_and_in_the_configured_directories() {
+    let (mut cluster, machine, _) = with_substitute().await;
+    let old = cluster.incarnation(SICK);
+    cluster.kill(SICK);
+    let first = machine.directory(Place::own(0));
+    let names = first.list().expect("listed");
+    for name in names.iter().filter(|name| name.starts_with("checkpoint-")) {
+        first.remove(name).expect("removed");
+    }
+    machine.world.lock().config.take_new_incarnation = true;
+    pass(10).await;
+    let mut set = machine.process(&cluster);
+    let new = serve(&mut cluster, SICK, &mut set, 0).await.incarnation();
+    assert!(new > old);
+    cluster.kill(SICK);
+    assert_eq!(serve(&mut cluster, SICK, &mut set, 0).await.incarnation(), new);
+    cluster.kill(SICK);
+    machine.unmount(Place::own(1));
+    assert!(refusal(&mut set, 0).await.contains("bookie.disk_lost_after_ms"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_hangs_only_during_the_replay_is_given_up() {
+    let (mut cluster, machine, mut set, _) = three().await;
+    cluster.kill(SICK);
+    machine.world.lock().crash_points =
+        CrashPoints::new(Arc::new(Hangs(machine.faults[1].clone())));
+    serve(&mut cluster, SICK, &mut set, 400).await;
+    assert_refilled(&cluster, &machine).await;
+}
+
+/// Makes a disk hang from the first group of a start on.
+struct Hangs(Faults);
+
+impl CrashHook for Hangs {
+    fn reached(&self, point: CrashPoint) -> io::Result<()> {
+        if point == CrashPoint::StartGroupWritten {
+            self.0.set_sync_delay(Duration::MAX);
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limbo_of_a_lost_disk_is_not_settled_while_copies_are_missing() {
+    let (mut cluster, machine, mut set, _) = three().await;
+    cluster.kill(SICK);
+    machine.unmount(Place::own(1));
+    serve(&mut cluster, SICK, &mut set, 130).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    pass(200).await;
+    assert!(!cluster.registration(SICK).await.expect("registered").limbo_settled);
+    for bookie in [1, 2] {
+        cluster.restart(bookie).await.expect("it starts");
+    }
+    eventually!(200, cluster.registration(SICK).await.expect("registered").limbo_settled);
+    assert!(cluster.is_whole(1).await);
 }

@@ -47,7 +47,8 @@ pub(super) fn choose(
         let is_own = place.substitute_for.is_none();
         match fits(content, identity, epoch_min.max(u64::from(!is_own))) {
             Ok(content) => fitting.push((*place, content)),
-            Err(reason) if is_own => why = reason,
+            Err(reason) if is_own && why.is_empty() => why = reason,
+            Err(reason) if !is_own && content.is_err() => why = reason,
             Err(_) => {}
         }
     }

@@ -10,9 +10,15 @@
 
 mod choose;
 mod examine;
+mod failures;
 mod substitute;
 
-use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use geminga_ledger::bookie_rpc::SharedBookies;
@@ -24,6 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::{
     choose::{Home, choose, misplaced, newest_identity},
     examine::{Candidate, examine},
+    failures::Failures,
     substitute::Substitution,
 };
 use crate::{
@@ -32,13 +39,16 @@ use crate::{
     config::BookieConfig,
     cookie, disk_epoch,
     disk_health::STALLED_SECONDS,
+    disk_probe::ProbeFile,
     newer::is_newer,
     placement::disk_number,
     start::{BookieParts, StartError},
 };
 
-/// The shortest pause between two scans of all ledgers, while a disk cannot be given up.
-const SCAN_PAUSE: Duration = Duration::from_secs(5);
+/// The shortest pause between two scans of all ledgers, and after a start that has failed on a disk.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const STALL: Duration = Duration::from_secs(STALLED_SECONDS as u64);
+const READ_ONLY: &str = "its file system is read-only";
 
 /// The location of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +69,7 @@ impl Place {
     /// The name of the subdirectory, which is part of the stored format.
     #[must_use]
     pub fn subdirectory(self) -> Option<String> {
-        self.substitute_for.map(|disk| format!("disk-{disk}"))
+        self.substitute_for.map(|disk| format!("{}{disk}", cookie::SUBSTITUTE))
     }
 }
 
@@ -103,17 +113,11 @@ pub struct VolumeSet {
     /// The other bookies, which are asked for their copies.
     bookies: SharedBookies,
     config: BookieConfig,
-    failing: BTreeMap<usize, Failing>,
+    failures: Failures,
+    /// Whether the last attempt to start could have given up a disk.
+    may_substitute: bool,
     /// The reason why the last scan kept the failing disks, and the time of the next scan.
     kept: Option<(String, Instant)>,
-}
-
-/// A disk that has failed, and has not served for `disk_lost_after` since.
-#[derive(Debug)]
-struct Failing {
-    since: Instant,
-    /// The cause, if it ended the latest run or start.
-    latest: Option<String>,
 }
 
 impl VolumeSet {
@@ -126,7 +130,17 @@ impl VolumeSet {
         bookies: SharedBookies,
         config: BookieConfig,
     ) -> Self {
-        Self { volumes, threads, store, bookies, config, failing: BTreeMap::new(), kept: None }
+        let failures = Failures::new(config.disk_lost_after);
+        Self {
+            volumes,
+            threads,
+            store,
+            bookies,
+            config,
+            failures,
+            may_substitute: false,
+            kept: None,
+        }
     }
 
     /// Tries once to start the bookie.
@@ -135,11 +149,52 @@ impl VolumeSet {
     /// As [`Bookie::start`]. After [`StartError::WaitsForDisk`], try again.
     pub async fn start(&mut self) -> Result<Bookie, StartError> {
         let homes = self.homes().await?;
+        let has_substitutes = homes.iter().any(|home| home.place.substitute_for.is_some());
+        let is_asked = self.config.take_new_incarnation;
+        let mut started = self.start_on(&homes, is_asked && !has_substitutes).await;
+        // A new incarnation begins in the configured directories.
+        if is_asked
+            && has_substitutes
+            && matches!(started, Err(StartError::Cookie(_) | StartError::OnDisk { .. }))
+        {
+            started = self.start_on(&self.own_directories().await?, true).await;
+        }
+        match started {
+            Ok(bookie) => {
+                self.config.take_new_incarnation = false; // the operator has asked for one start
+                Ok(bookie)
+            }
+            Err(StartError::OnDisk { disk, source }) if self.may_substitute => {
+                self.failures.on_failed_run(
+                    disk,
+                    source.to_string(),
+                    Instant::now(),
+                    Instant::now(),
+                );
+                sleep(RETRY_PAUSE).await; // each attempt replays the other disks
+                Err(StartError::WaitsForDisk(format!("disk {disk} cannot be used: {source}")))
+            }
+            // A call to a stalled disk holds the directory's lock until it returns.
+            Err(error @ StartError::Locked) if !self.failures.is_empty() => {
+                Err(StartError::WaitsForDisk(error.to_string()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn start_on(
+        &self,
+        homes: &[Home],
+        take_new_incarnation: bool,
+    ) -> Result<Bookie, StartError> {
         let mut disks: Vec<BookieParts> = Vec::new();
         for (disk, Home { place, directory }) in homes.iter().enumerate() {
-            let mut parts = self.volumes.parts(disk, directory.clone())?;
+            let parts = self.volumes.parts(disk, directory.clone());
+            let mut parts =
+                parts.map_err(|error| StartError::from(error).on_disk(disk, homes.len()))?;
             let neighbors = homes.iter().filter(|home| home.place.volume == place.volume);
             parts.config.disks_on_volume = neighbors.count() as u64;
+            parts.config.take_new_incarnation = take_new_incarnation;
             parts.metrics.disk_lost.set(i64::from(place.volume != disk));
             parts.metrics.disk_slow.set(0);
             parts.metrics.disk_stalled.set(0);
@@ -153,42 +208,53 @@ impl VolumeSet {
             }
             disks.push(parts);
         }
-        match Bookie::start_on_disks(disks).await {
-            Err(StartError::OnDisk { disk, source }) if self.gives_up_disks() => {
-                let why = format!("disk {disk} cannot be used: {source}");
-                self.note_failure(disk, Instant::now()).latest = Some(source.to_string());
-                Err(StartError::WaitsForDisk(why))
+        tokio::select! {
+            biased;
+            started = Bookie::start_on_disks(disks) => started,
+            disk = self.until_one_hangs(homes), if self.may_substitute => {
+                let hangs = io::Error::new(io::ErrorKind::TimedOut, stalled());
+                Err(StartError::from(hangs).on_disk(disk, homes.len()))
             }
-            // A call to a stalled disk holds the directory's lock until it returns.
-            Err(error @ StartError::Locked) if !self.failing.is_empty() => {
-                Err(StartError::WaitsForDisk(error.to_string()))
-            }
-            started => started,
         }
     }
 
-    /// Waits until the bookie ends by itself. Ends it if a disk stays stalled and can be given up. Cancel-safe.
+    /// Probes the disks during a start, which would otherwise wait for ever for one that hangs. A long replay is no such case.
+    async fn until_one_hangs(&self, homes: &[Home]) -> usize {
+        loop {
+            sleep(RETRY_PAUSE).await;
+            for (disk, home) in homes.iter().enumerate() {
+                let directory = home.directory.clone();
+                let probe =
+                    self.threads[home.place.volume].run(move || ProbeFile::sync_once(&*directory));
+                if timeout(self.config.disk_lost_after.max(STALL), probe).await.is_err() {
+                    return disk;
+                }
+            }
+        }
+    }
+
+    /// Waits until the bookie ends by itself. Ends it if a disk stays stalled or read-only, and can be given up. Cancel-safe.
     pub async fn ended(&mut self, bookie: &Bookie) -> Ended {
-        let (started, may_restart) = (Instant::now(), self.gives_up_disks());
+        let started = Instant::now();
+        let may_restart = || self.gives_up_disks() && bookie.disks()[0].has(Feature::LostDisks);
         let ended = tokio::select! {
             biased;
-            cause = bookie.failed() => match bookie.failed_disk().filter(|_| may_restart) {
+            cause = bookie.failed() => match bookie.failed_disk().filter(|_| may_restart()) {
                 Some(disk) => Ok((disk, cause, Instant::now())),
                 None => Err(cause),
             },
-            (disk, since) = self.until_stall_lasts(bookie), if may_restart => {
+            (disk, since) = self.until_fault_lasts(bookie), if self.gives_up_disks() => {
                 bookie.kill();
-                Ok((disk, stalled(), since))
+                let is_stalled = bookie.disks()[disk].is_stalled();
+                Ok((disk, if is_stalled { stalled() } else { READ_ONLY.to_owned() }, since))
             }
         };
         let (disk, cause, since) = match ended {
             Ok(failure) => failure,
             Err(cause) => return Ended::ForGood(cause),
         };
-        if since.duration_since(started) >= self.config.disk_lost_after {
-            self.failing.clear();
-        }
-        self.note_failure(disk, since).latest = Some(cause.clone());
+        self.failures.on_served(since.duration_since(started));
+        self.failures.on_failed_run(disk, cause.clone(), since, Instant::now());
         Ended::DiskFailed(format!("disk {disk} has failed: {cause}"))
     }
 
@@ -196,39 +262,47 @@ impl VolumeSet {
         self.volumes.count() > 1 && !self.config.disk_lost_after.is_zero()
     }
 
-    fn note_failure(&mut self, disk: usize, since: Instant) -> &mut Failing {
-        self.failing.entry(disk).or_insert(Failing { since, latest: None })
-    }
-
-    /// Waits until a disk has been stalled for `disk_lost_after`, another works, and other bookies have the stalled disks' ledgers.
-    /// Returns the disk and the start of its stall. Until then the bookie serves reads, since it may have a last copy (D16).
-    async fn until_stall_lasts(&self, bookie: &Bookie) -> (usize, Instant) {
-        let (disks, mut stalls) = (bookie.disks(), BTreeMap::<usize, Instant>::new());
+    /// Waits until a disk has taken no writes for `disk_lost_after`, another works, and other bookies have the entries. Returns the
+    /// disk and the start of its fault. Until then the bookie serves reads, since it may have a last copy (D16).
+    async fn until_fault_lasts(&self, bookie: &Bookie) -> (usize, Instant) {
+        let (disks, mut faults) = (bookie.disks(), BTreeMap::<usize, Instant>::new());
+        let is_faulty = |disk: usize| {
+            disks[disk].is_stalled() || disks[disk].is_read_only.load(Ordering::Relaxed)
+        };
         loop {
             sleep(Duration::from_secs(1)).await;
-            stalls.retain(|disk, _| disks[*disk].is_stalled());
-            for disk in (0..disks.len()).filter(|disk| disks[*disk].is_stalled()) {
-                stalls.entry(disk).or_insert_with(Instant::now);
+            faults.retain(|disk, _| is_faulty(*disk));
+            for disk in (0..disks.len()).filter(|disk| is_faulty(*disk)) {
+                faults.entry(disk).or_insert_with(Instant::now);
             }
-            let Some((&disk, &since)) = stalls.iter().min_by_key(|(_, since)| **since) else {
+            let Some((&disk, &since)) = faults.iter().min_by_key(|(_, since)| **since) else {
                 continue;
             };
             let is_due = since.elapsed() >= self.config.disk_lost_after;
-            if !is_due || stalls.len() == disks.len() || !disks[0].has(Feature::LostDisks) {
+            if !is_due || faults.len() == disks.len() || !disks[0].has(Feature::LostDisks) {
                 continue;
             }
-            let begun = Instant::now();
-            let is_affected = |ledger| stalls.contains_key(&disk_number(ledger, disks.len()));
-            let own = bookie.incarnation();
+            let (own, begun) = (bookie.incarnation(), Instant::now());
+            let is_affected = |ledger| faults.contains_key(&disk_number(ledger, disks.len()));
             match reason_to_keep(&self.store, &self.bookies, own, is_affected).await {
-                Ok(None) if disks[disk].is_stalled() => return (disk, since),
-                _ => sleep(scan_pause(begun)).await,
+                Ok(None) if is_faulty(disk) => return (disk, since),
+                Ok(Some(why)) => {
+                    tracing::warn!(
+                        bookie_id = self.config.id,
+                        disk,
+                        why,
+                        "faulty disk is not given up"
+                    );
+                }
+                Ok(None) | Err(_) => {}
             }
+            sleep(scan_pause(begun).max(STALL)).await;
         }
     }
 
     /// The directory of each disk. Formats substitutes for the disks that are due.
     async fn homes(&mut self) -> Result<Vec<Home>, StartError> {
+        self.may_substitute = false;
         let count = self.volumes.count();
         let cluster = if count > 1 { self.cluster().await? } else { None };
         let Some(cluster) = cluster else { return self.own_directories().await };
@@ -255,11 +329,15 @@ impl VolumeSet {
             let all: Option<Vec<Home>> = found.into_iter().map(Result::ok).collect();
             return all.map_or_else(|| own_among(candidates), Ok);
         };
-        let (lost, mut next_step) = (self.due_disks(&found), self.time_left());
+        self.may_substitute = true;
+        for (disk, found) in found.iter().enumerate() {
+            self.failures.on_examined(disk, found.as_ref().err().cloned(), Instant::now());
+        }
+        let (lost, mut next_step) = (self.failures.take_due(), self.time_left());
         if !lost.is_empty() {
             let substitution = Substitution { set: self, cluster, identity, cookie, lost: &lost };
             match substitution.carry_out(&mut found).await? {
-                Ok(()) => self.failing.retain(|disk, _| !lost.contains_key(disk)),
+                Ok(()) => lost.keys().for_each(|disk| self.failures.forget(*disk)),
                 Err(why) => next_step = format!("It is not given up, because {why}"),
             }
         }
@@ -268,21 +346,6 @@ impl VolumeSet {
         };
         let homes: Result<Vec<Home>, String> = found.into_iter().enumerate().map(waits).collect();
         homes.map_err(StartError::WaitsForDisk)
-    }
-
-    /// The disks that have failed for `disk_lost_after` and still do, each with its cause.
-    fn due_disks(&mut self, found: &[Result<Home, String>]) -> BTreeMap<usize, String> {
-        for (disk, found) in found.iter().enumerate() {
-            if let Err(why) = found {
-                self.note_failure(disk, Instant::now()).latest = Some(why.clone());
-            }
-        }
-        let after = self.config.disk_lost_after;
-        let due = self.failing.iter_mut().filter_map(|(disk, failing)| {
-            let cause = failing.latest.take()?;
-            (failing.since.elapsed() >= after).then_some((*disk, cause))
-        });
-        due.collect()
     }
 
     fn time_left(&self) -> String {
@@ -318,7 +381,7 @@ impl VolumeSet {
                 let is_awaited = is_awaited.strong_count() > 0;
                 if is_awaited { examine(&*volumes, volume, &cluster, &bookie) } else { Vec::new() }
             });
-            timeout(Duration::from_secs(STALLED_SECONDS.into()), work).await.unwrap_or_else(|_| {
+            timeout(STALL, work).await.unwrap_or_else(|_| {
                 let content = Err(io::Error::new(io::ErrorKind::TimedOut, stalled()));
                 vec![Candidate { disk: volume, place: Place::own(volume), content }]
             })
@@ -356,5 +419,5 @@ fn stalled() -> String {
 
 /// Scans take at most a tenth of the time.
 fn scan_pause(begun: Instant) -> Duration {
-    SCAN_PAUSE.max(10 * begun.elapsed())
+    RETRY_PAUSE.max(10 * begun.elapsed())
 }

@@ -93,11 +93,11 @@ impl Substitution<'_> {
         let working = found.iter().enumerate().filter(|(disk, _)| !self.lost.contains_key(disk));
         let homes: Vec<(usize, &Home)> =
             working.filter_map(|(disk, home)| Some((disk, home.as_ref().ok()?))).collect();
-        let room = |home: &Home| {
+        let free_bytes = |home: &Home| {
             let disks = homes.iter().filter(|(_, other)| other.place.volume == home.place.volume);
             home.directory.space().map_or(0, |space| space.free) / disks.count() as u64
         };
-        let Some((disk, home)) = homes.iter().max_by_key(|(_, home)| room(home)) else {
+        let Some((disk, home)) = homes.iter().max_by_key(|(_, home)| free_bytes(home)) else {
             return Ok(None);
         };
         Ok(Some((home.place.volume, self.set.volumes.parts(*disk, home.directory.clone())?)))
@@ -130,6 +130,11 @@ impl Substitution<'_> {
         let (cluster, identity) = (self.cluster.clone(), self.identity.clone());
         let format = move || {
             let directory = volumes.open(place)?;
+            let names = directory.list()?;
+            if !names.iter().any(|name| name.ends_with(disk_epoch::NAME)) {
+                // An earlier attempt has left these, and they never served.
+                names.iter().try_for_each(|name| directory.remove(name))?;
+            }
             format_directory(&directory, &crash, &config, &cluster, &identity, position, first)?;
             cookie::write_final(&*directory, &crash, &cluster, &config.id, &identity, position)?;
             Ok(Home { place, directory })

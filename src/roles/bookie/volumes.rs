@@ -1,6 +1,6 @@
 //! A bookie's data directories in the file system.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use geminga_bookie::{
     BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS, Place, READ_THREADS, VolumeSet,
@@ -9,8 +9,16 @@ use geminga_bookie::{
 use geminga_ledger::bookie_rpc::SharedBookies;
 use geminga_metadata::SharedStore;
 use geminga_runtime::{clock::SharedClock, disk::SharedDisk, io::Io, random::Random};
+use tokio::time::timeout;
 
 use crate::roles::Process;
+
+/// Whether no bookie has served from any of these directories. A volume that does not answer may have data.
+pub(super) async fn are_new(paths: Vec<PathBuf>) -> bool {
+    let thread = Io::thread("volume");
+    let are_new = thread.run(move || paths.iter().all(|path| geminga_bookie::is_new(path)));
+    timeout(Duration::from_secs(10), are_new).await.unwrap_or(false)
+}
 
 /// The starter of a bookie on these directories.
 pub(super) fn volume_set(

@@ -12,6 +12,7 @@ mod calls;
 mod charged;
 mod codec;
 mod connection;
+mod growth;
 mod http_port;
 mod server;
 mod services;

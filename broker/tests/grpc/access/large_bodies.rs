@@ -6,7 +6,11 @@ use axum::{body::HttpBody, http};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use geminga_broker::config::{AMQP_MANAGEMENT, ListenerConfig, REQUEST_BYTES_MAX};
-use geminga_proto::{FILE_DESCRIPTOR_SET, reason::Reason};
+use geminga_proto::{
+    FILE_DESCRIPTOR_SET,
+    reason::Reason,
+    v1::{Batch, PublishRequest, RecordIndex},
+};
 use prost_reflect::DescriptorPool;
 use serde_json::{Value, json};
 use tokio::{
@@ -215,4 +219,19 @@ async fn a_large_request_and_what_is_decoded_from_it_are_charged_while_the_call_
         status = announce(&client, "/geminga.v1.Schemas/Register", bytes) => panic!("{status:?}"),
         () = eventually("it is charged", async || reading_bytes(&cluster) == bytes as u64) => {}
     }
+}
+
+#[tokio::test]
+async fn a_publish_that_would_grow_beyond_a_quarter_of_the_memory_is_refused_before_it_is_decoded()
+{
+    let cluster = Cluster::start_with(|config| config.limits.memory_bytes = 256 << 20).await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let index = RecordIndex { deliver_at_ms: vec![0; 9 << 20], ..RecordIndex::default() };
+    let batch = Batch { index: Some(index), ..Batch::default() };
+    let request =
+        PublishRequest { topic: TOPIC.to_owned(), batch: Some(batch), ..PublishRequest::default() };
+    let refused = client.publisher().publish(request).await.expect_err("it is refused");
+    assert_eq!(reason(&refused), Reason::MessageTooLarge);
+    assert!(refused.message().contains("so many items"), "{refused:?}");
 }
