@@ -183,6 +183,8 @@ async fn a_pinned_topic_of_a_cluster_is_served_by_the_broker_of_its_pin() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an etcd: cargo compatibility"]
 async fn bookies_with_two_disks_find_every_ledger() {
-    let directory = samples::DISKS.unpacked();
-    compare(&samples::DISKS, &Server::cluster(directory.path()).await.expect("it opens"));
+    for sample in [&samples::DISKS, &samples::SUBSTITUTE] {
+        let directory = sample.unpacked();
+        compare(sample, &Server::cluster(directory.path()).await.expect("it opens"));
+    }
 }

@@ -90,6 +90,8 @@ pub(crate) const RESTORED: Sample = sample!("273f550", "restored");
 pub(crate) const ACTIVE: Sample = sample!("308a80d", "active");
 /// Bookies with two disks each.
 pub(crate) const DISKS: Sample = sample!("623809a", "disks");
+/// As [`DISKS`], and one bookie has given up its second disk.
+pub(crate) const SUBSTITUTE: Sample = sample!("7a48980", "substitute");
 /// A Kafka ACL entry that reserves the transactional id `reserved`.
 pub(crate) const ACLS: Sample = sample!("bb12fab", "acls");
 /// A tenant's totals, and the summary of an unloaded segment.
