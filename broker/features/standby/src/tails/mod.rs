@@ -18,7 +18,6 @@ use geminga_proto::{
     ids::{Offset, SegmentId},
     internal::v1::{
         SegmentState, TailCall, TailReply,
-        states_request::Wanted,
         tail_call::{Compare, Step},
     },
     names::TopicName,
@@ -31,7 +30,7 @@ use geminga_subscriptions::segment_reader::{
 };
 
 pub(crate) use self::save::keeps_tails;
-use crate::StandbyService;
+use crate::{StandbyService, states::wanted_state};
 
 /// The size of a read, and of a batch with several messages.
 const STEP_BYTES: usize = 1 << 20;
@@ -48,7 +47,7 @@ pub(crate) async fn ask(
     call: TailCall,
 ) -> Result<TailReply, Refusal> {
     if let Some(Step::Compare(theirs)) = &call.step {
-        let segments = [Wanted { topic: id.topic.0, segment: id.segment, ..Wanted::default() }];
+        let segments = [wanted_state(id)];
         let closed = shared.ownership.managed().export_closed(&segments, true, usize::MAX).await;
         if let Some(state) = closed.ok().and_then(|mut all| all.pop()?) {
             let own = outline(state).await?;
