@@ -23,11 +23,12 @@ pub enum ExternalRead {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FetchStart {
-    /// It has asked for the end, and has fetched nothing below this offset.
-    Known(u64),
-    /// It has fetched from this offset, and perhaps from lower ones at the segment's previous owner or before it was forgotten here.
-    AtMost(u64),
+pub struct FetchStart {
+    /// The lowest offset that the client is known to have fetched.
+    pub lowest: u64,
+    /// It has asked for the end, and has fetched nothing lower. Otherwise it may have, at the segment's previous owner or before it was
+    /// forgotten here.
+    pub is_known: bool,
 }
 
 #[derive(Debug)]
@@ -90,7 +91,8 @@ impl FetchStarts {
         let all = self.0.lock();
         let reads = all.get(&client).filter(|reads| reads.is_recent())?;
         let Some(age) = age.map(|age| age.saturating_add(REPORT_TIME)) else {
-            return reads.fetches.first().map(|(lowest, _)| FetchStart::AtMost(*lowest));
+            let (lowest, _) = *reads.fetches.first()?;
+            return Some(FetchStart { lowest, is_known: false });
         };
         let is_since_join = |at: Instant| at.elapsed() <= age;
         let (lowest, _) = *reads.fetches.iter().find(|(_, at)| is_since_join(*at))?;
@@ -100,7 +102,7 @@ impl FetchStarts {
             // All its fetches were seen, but among another client's. So it needs time to make its first one.
             None => age >= KEPT_FOR && reads.end_asked_at.is_some_and(is_since_join),
         };
-        Some(if is_known { FetchStart::Known(lowest) } else { FetchStart::AtMost(lowest) })
+        Some(FetchStart { lowest, is_known })
     }
 }
 
@@ -108,9 +110,17 @@ impl FetchStarts {
 mod tests {
     use tokio::time::advance;
 
-    use super::{ExternalRead::*, FetchStart::*, *};
+    use super::{ExternalRead::*, *};
 
     const NEW: Option<Duration> = Some(Duration::ZERO);
+
+    fn known(lowest: u64) -> FetchStart {
+        FetchStart { lowest, is_known: true }
+    }
+
+    fn at_most(lowest: u64) -> FetchStart {
+        FetchStart { lowest, is_known: false }
+    }
 
     fn note(starts: &FetchStarts, reads: impl IntoIterator<Item = ExternalRead>) {
         reads.into_iter().for_each(|read| starts.note(1, read));
@@ -120,18 +130,18 @@ mod tests {
     async fn a_question_about_the_lag_is_no_start_and_a_silent_client_is_forgotten() {
         let starts = FetchStarts::default();
         note(&starts, [FetchFrom(5), EndAt(5), FetchFrom(5)]);
-        assert_eq!(starts.of(1, NEW), Some(AtMost(5)));
+        assert_eq!(starts.of(1, NEW), Some(at_most(5)));
         advance(KEPT_FOR).await;
         assert_eq!(starts.of(1, Some(KEPT_FOR)), None);
         note(&starts, [EndAt(7), EndAt(9), FetchFrom(7)]);
-        assert_eq!(starts.of(1, NEW), Some(Known(7)));
-        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(AtMost(7)), "the one that was forgotten");
-        assert_eq!(starts.of(1, None), Some(AtMost(7)));
+        assert_eq!(starts.of(1, NEW), Some(known(7)));
+        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(at_most(7)), "the one that was forgotten");
+        assert_eq!(starts.of(1, None), Some(at_most(7)));
         for offset in 8..16 {
             advance(KEPT_FOR / 2).await;
             note(&starts, [FetchFrom(offset)]);
         }
-        assert_eq!(starts.of(1, Some(KEPT_FOR * 4)), Some(Known(7)), "the new one, later");
+        assert_eq!(starts.of(1, Some(KEPT_FOR * 4)), Some(known(7)), "the new one, later");
     }
 
     #[tokio::test(start_paused = true)]
@@ -141,14 +151,14 @@ mod tests {
         advance(REPORT_TIME * 2).await;
         assert_eq!(starts.of(1, NEW), None);
         note(&starts, [EndAt(30), FetchFrom(30)]);
-        assert_eq!(starts.of(1, NEW), Some(AtMost(30)), "it may not have fetched yet");
+        assert_eq!(starts.of(1, NEW), Some(at_most(30)), "it may not have fetched yet");
         note(&starts, (31..=42).map(FetchFrom));
         for _ in 0..2 {
             advance(KEPT_FOR / 2).await;
             note(&starts, [FetchFrom(42)]);
         }
-        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(Known(30)));
+        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(known(30)));
         note(&starts, [FetchFrom(3), FetchFrom(42)]);
-        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(Known(3)));
+        assert_eq!(starts.of(1, Some(KEPT_FOR)), Some(known(3)));
     }
 }

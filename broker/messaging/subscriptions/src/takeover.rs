@@ -7,7 +7,7 @@ use geminga_base::errors::Refusal;
 use geminga_catalog::Subscription;
 use geminga_core::context::BrokerContext;
 use geminga_managed_ledger::Settlement;
-use geminga_ownership::{FetchStart, Segment, dispatchers::DispatcherCommand};
+use geminga_ownership::{Segment, dispatchers::DispatcherCommand};
 use geminga_proto::{
     Feature,
     ids::{Offset, SubscriptionId},
@@ -30,9 +30,8 @@ pub async fn note_group_start(shared: &BrokerContext, segment: &Segment, request
     else {
         return;
     };
-    let (FetchStart::Known(lowest) | FetchStart::AtMost(lowest)) = start;
-    let offset = Offset(lowest);
-    let is_known = matches!(start, FetchStart::Known(_)) || offset <= ledger.first_offset();
+    let offset = Offset(start.lowest);
+    let is_known = start.is_known || offset <= ledger.first_offset();
     if ledger.group_began(id).map_or(is_known, |recorded| offset < recorded) {
         let _or_with_the_next_report = ledger.settle(id, Settlement::GroupBegan(offset)).await;
     }
