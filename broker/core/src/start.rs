@@ -341,7 +341,7 @@ impl StartingCore {
             timers.chain(segments.map(|it| (it.0.to_string(), vec![("segments", it.1)]))).collect()
         });
         lifecycle::memory::report(shared);
-        let driver = lifecycle::drive_stalled_subscriptions(Arc::clone(shared));
+        let driver = lifecycle::stalled::drive_stalled_subscriptions(Arc::clone(shared));
         shared.tasks.spawn("subscription driver", driver);
     }
 
