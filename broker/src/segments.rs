@@ -9,7 +9,6 @@ use futures::{
 };
 use geminga_admin::{describe, doctor, splits};
 use geminga_base::{errors::Refusal, storage_errors};
-use geminga_catalog::State;
 use geminga_connections::{limits::TenantAccount, listener::Connection};
 use geminga_core::{
     context::{SegmentOwner, SharedContext},
@@ -261,9 +260,7 @@ async fn ensure_cursor(
     let (context, name) = (&features.core, SubscriptionName::parse(&asked.name)?);
     let segment = context.ownership.segment(id).await?;
     let found = context.catalog.find_subscription(id.topic, &name).await?;
-    let current = found.filter(|found| {
-        found.id == SubscriptionId(asked.subscription) && found.state != State::Deleting
-    });
+    let current = found.filter(|found| found.is_still(SubscriptionId(asked.subscription)));
     let Some(subscription) = current else { return Ok(false) };
     let exists = make_cursor(&context.catalog, &segment, &subscription).await?;
     Box::pin(geminga_subscriptions::follow_settings(

@@ -19,9 +19,7 @@ pub(super) async fn of(context: &BrokerContext, segment: &Segment) -> Result<Vec
         return Ok(ids);
     }
     for (id, name) in segment.subscriptions() {
-        let is_live = |found: Subscription| {
-            found.id == id && found.state != State::Deleting && found.coverage.covers(number)
-        };
+        let is_live = |found: Subscription| found.is_still(id) && found.coverage.covers(number);
         if segment.ledger().mark_delete_next(id).is_some()
             && (context.metadata_cache.subscription(topic, &name).is_some_and(is_live)
                 || context.catalog.find_subscription(topic, &name).await?.is_some_and(is_live))

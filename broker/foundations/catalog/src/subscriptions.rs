@@ -114,6 +114,11 @@ impl Subscription {
     /// The attributes of a group's subscription before its first commit.
     pub const RESERVED_MARK: &[u8] = b"\0reserved";
 
+    /// Whether it is the one with this id, rather than a later one of the same name, and is not being deleted.
+    pub fn is_still(&self, id: SubscriptionId) -> bool {
+        self.id == id && self.state != State::Deleting
+    }
+
     /// Whether it only records, for a standby, that a group may be reading the topic (SB4). It keeps no messages.
     pub fn is_reserved(&self) -> bool {
         self.group_seen_at_ms.is_some() && self.attributes.starts_with(Self::RESERVED_MARK)
@@ -543,7 +548,7 @@ impl Catalog {
     /// An error of the metadata store.
     pub async fn read_again(&self, of: &Subscription) -> Result<Option<Subscription>, Refusal> {
         let now = self.find_subscription(of.topic, &of.name).await?;
-        Ok(now.filter(|now| now.id == of.id && now.state != State::Deleting))
+        Ok(now.filter(|now| now.is_still(of.id)))
     }
 
     /// Changes the segments that a subscription covers (C9). `change` also gets the topic's number of segments; if it leaves none, the
