@@ -45,12 +45,20 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let rpc_metrics = process.registry.with(|registry| {
         RpcMetrics::register(registry.sub_registry_with_prefix("geminga_bookie_rpc_server"))
     });
-    // The running bookie, or the reason why it has ended.
-    let (current, probed) = watch::channel::<Result<Bookie, String>>(Err("it starts".to_owned()));
+    // The running bookie, or the fault of the disk that it waits for.
+    let (current, probed) = watch::channel::<Result<Bookie, Option<String>>>(Err(None));
+    let fault = move || probed.borrow().as_ref().map_or_else(Clone::clone, Bookie::fault);
+    process.access.fault.get_or_init(|| Box::new(fault));
 
     // A failed disk ends the bookie, but not the process, which could not exit while a call to that disk hangs (D17).
     let (bookie, failure) = loop {
-        let start = async |_: &Process| volumes.start().await.map_err(missing);
+        let start = async |_: &Process| {
+            let started = volumes.start().await;
+            if let Err(StartError::WaitsForDisk(why)) = &started {
+                let _before = current.send_replace(Err(Some(why.clone())));
+            }
+            started.map_err(missing)
+        };
         let Some(bookie) = process.wait_for("registration", start).await? else { return Ok(()) };
         let is_first = first_listener.is_some();
         let listener = match first_listener.take() {
@@ -72,11 +80,6 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         }
         let _before = current.send_replace(Ok(bookie.clone()));
         if is_first {
-            let probed = probed.clone();
-            let fault = move || {
-                probed.borrow().as_ref().map_or_else(|why| Some(why.clone()), Bookie::fault)
-            };
-            process.access.fault.get_or_init(|| Box::new(fault));
             process.say_ready("bookie", &id, address, &[], global.output)?;
         }
         let process_outdated = process.outdated();
@@ -90,7 +93,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
             Ended::ForGood(failure) => break (bookie, Some(failure)),
             Ended::DiskFailed(why) => {
                 tracing::warn!(why, "the bookie starts again");
-                let _ended = current.send_replace(Err(why));
+                let _ended = current.send_replace(Err(Some(why)));
                 tasks.abort();
                 tasks.idle().await;
             }

@@ -215,7 +215,7 @@ async fn a_substitute_denies_no_entry_and_forgets_no_fence() {
     assert!(refusal(&mut set, 130).await.ends_with("auto-recovery is paused"));
     cluster.delete(keys::auto_recovery_pause()).await;
     for _start in 0..2 {
-        let bookie = start_within(&mut set, 10).await.expect("it starts");
+        let bookie = start_within(&mut set, 130).await.expect("it starts");
         assert_eq!(bookie.disk_number(geminga_proto::ids::LedgerId(6)), 1);
         assert_eq!(read(&bookie, 1, 0).await, EntryAnswer::Unknown(Unknown::Limbo));
         assert_eq!(add(&bookie, 6, 5).await, AddAnswer::ReadOnly);
@@ -250,11 +250,16 @@ async fn bookies_that_all_miss_a_volume_give_up_nothing() {
         serve(&mut cluster, number, set, 0).await;
     }
     cluster.ledger(1, 20).await;
+    let mut volumes: Vec<MemoryDisk> = Vec::new();
     for (number, machine) in (1..).zip(&machines) {
         cluster.kill(number);
-        machine.unmount(Place::own(1));
+        volumes.push(machine.unmount(Place::own(1)));
     }
     futures::future::join_all(sets.iter_mut().map(|set| refusal(set, 300))).await;
+    // The operator mounts it on one machine after the other.
+    machines[0].mount(Place::own(1), volumes.swap_remove(0));
+    serve(&mut cluster, 1, &mut sets[0], 0).await;
+    assert!(refusal(&mut sets[1], 110).await.ends_with("have only just come back"));
     assert!(machines.iter().all(|machine| !machine.exists(SUBSTITUTE)));
 }
 

@@ -31,7 +31,7 @@ use self::{
     choose::{Home, choose, misplaced, newest_identity},
     examine::{Candidate, examine},
     failures::Failures,
-    substitute::Substitution,
+    substitute::{Kept, Substitution},
 };
 use crate::{
     auto_recovery::reason_to_keep,
@@ -116,8 +116,7 @@ pub struct VolumeSet {
     failures: Failures,
     /// Whether the last attempt to start could have given up a disk.
     may_substitute: bool,
-    /// The reason why the last scan kept the failing disks, and the time of the next scan.
-    kept: Option<(String, Instant)>,
+    kept: Option<Kept>,
 }
 
 impl VolumeSet {

@@ -23,6 +23,15 @@ use crate::{
     store_revision,
 };
 
+/// The result of a scan after which the failing disks are kept.
+#[derive(Debug)]
+pub(super) struct Kept {
+    why: String,
+    next_scan: Instant,
+    /// The scan did not find the other copies.
+    is_needed: bool,
+}
+
 /// The inputs of one attempt to give up disks.
 pub(super) struct Substitution<'a> {
     pub(super) set: &'a mut VolumeSet,
@@ -103,15 +112,27 @@ impl Substitution<'_> {
         Ok(Some((home.place.volume, self.set.volumes.parts(*disk, home.directory.clone())?)))
     }
 
+    /// The wait begins again when the other copies are back, since whoever has mounted their volume may be about to mount this one.
     async fn reason_to_keep(&mut self, disks: usize) -> Result<Option<String>, StartError> {
         let (set, begun) = (&mut *self.set, Instant::now());
-        if set.kept.as_ref().is_none_or(|(_, next_scan)| begun >= *next_scan) {
+        if set.kept.as_ref().is_none_or(|kept| begun >= kept.next_scan) {
             let is_lost = |ledger: LedgerId| self.lost.contains_key(&disk_number(ledger, disks));
             let own = self.identity.incarnation;
-            let reason = reason_to_keep(&set.store, &set.bookies, own, is_lost).await?;
-            set.kept = reason.map(|why| (why, Instant::now() + scan_pause(begun)));
+            set.kept = match reason_to_keep(&set.store, &set.bookies, own, is_lost).await? {
+                Some(why) => Some(Kept {
+                    why,
+                    next_scan: Instant::now() + scan_pause(begun),
+                    is_needed: true,
+                }),
+                None if set.kept.as_ref().is_some_and(|kept| kept.is_needed) => Some(Kept {
+                    why: "the other copies have only just come back".to_owned(),
+                    next_scan: Instant::now() + set.config.disk_lost_after,
+                    is_needed: false,
+                }),
+                None => None,
+            };
         }
-        Ok(set.kept.as_ref().map(|(why, _)| why.clone()))
+        Ok(set.kept.as_ref().map(|kept| kept.why.clone()))
     }
 
     /// Formats a directory that denies no entry of the ledgers up to `limbo`, and takes none of their plain adds (D8).
