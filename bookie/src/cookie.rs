@@ -65,7 +65,7 @@ pub enum CookieError {
     DiskLost { disk: usize, why: String },
     /// A substitute directory exists twice, as after an interrupted move (D17).
     #[error(
-        "two directories have the data of disk {disk}: remove the incomplete copy of `disk-{disk}`"
+        "two directories have the data of disk {disk}: both are named `disk-{disk}`. If a move was interrupted, keep the one with all the files, and remove the other"
     )]
     TwoDirectories { disk: usize },
     /// The store does not know this bookie any more.

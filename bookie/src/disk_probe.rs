@@ -35,7 +35,14 @@ impl ProbeFile {
     /// Writes and syncs the file. A disk that refuses the write is read-only (D10), and any other error is fatal (D3). Blocking.
     pub(crate) fn sync(&mut self, shared: &BookieState) -> io::Result<()> {
         let written = shared.run_here(|shared| self.write(&*shared.disk));
-        shared.is_read_only.store(written.as_ref().is_err_and(is_read_only), Ordering::Relaxed);
+        let is_read_only = written.as_ref().is_err_and(is_read_only);
+        if !shared.is_read_only.swap(is_read_only, Ordering::Relaxed) && is_read_only {
+            tracing::error!(
+                bookie_id = shared.config.id,
+                disk = shared.disk_number,
+                "the disk's file system is read-only; check the kernel's log for its errors"
+            );
+        }
         match written {
             Err(error) if is_refusal(&error) => {
                 shared.core().ran_full |= error.kind() == io::ErrorKind::StorageFull;
