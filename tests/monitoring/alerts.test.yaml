@@ -667,7 +667,12 @@ tests:
         values: 0x20 1 0x40
       - series: geminga_bookie_disk_slow{geminga_cluster="a", geminga_role="bookie", instance="bookie-0"}
         values: 0x21 1x5 0x34
+      - series: geminga_bookie_disk_lost{geminga_cluster="a", geminga_role="bookie", instance="bookie-0", disk="1"}
+        values: 0x60
     promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaDiskLost", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
       - expr: count_over_time(ALERTS{alertname="GemingaDiskStalled", alertstate="firing"}[1d])
         eval_time: 30m
         exp_samples: []
