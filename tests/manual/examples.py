@@ -2,9 +2,9 @@
 
     GEMINGA_EXECUTABLE=target/debug/geminga python3 tests/manual/examples.py [PAGE...]
 
-It takes the pages that have the comment in MARK, and runs their `sh` blocks in order, in one shell. A `text` block right after
-one is what that block prints: its lines must appear in this order, spaces do not count, and `…` stands for any text.
-A `console` block is not run, so it suits commands that need a cluster.
+It takes the pages that have the comment in MARK, and runs their `sh` blocks in order, in one shell. A `text` block
+right after one is what that block prints: its lines must appear in this order, spaces do not count, and `…` stands for
+any text. A `console` block is not run, so it suits commands that need a cluster.
 """
 
 import fcntl
