@@ -96,9 +96,7 @@ impl Check {
         let Self { session, call, uri, lengths, growth, .. } = self;
         let followed = lengths.pass(bytes, |length, offset, part| {
             if offset == 0 {
-                // The decoder refuses a message above the limit.
-                let is_large = (REQUEST_BYTES_MAX + 1..=call.bytes_max).contains(&length);
-                let is_followed = is_large && !session.is_from_broker();
+                let is_followed = is_large(length, *call) && !session.is_from_broker();
                 *growth = is_followed.then(|| Growth::of(uri.path(), length)).flatten();
             }
             growth.as_mut().map_or(Ok(()), |growth| follow(growth, part, session))
@@ -125,10 +123,9 @@ impl Check {
             return Ok(self.is_stream);
         }
         self.session.authorize_large(self.call, None)?;
-        // An ack must pass during the alarm, and the decoder refuses a message above the limit.
+        // An ack must pass during the alarm.
         let is_exempt = self.call.actions[0] == Action::Consume || self.session.is_from_broker();
-        let is_large = (REQUEST_BYTES_MAX + 1..=self.call.bytes_max).contains(&first);
-        self.is_kept = is_large && !self.is_stream && !is_exempt;
+        self.is_kept = is_large(first, self.call) && !self.is_stream && !is_exempt;
         Ok(true)
     }
 
@@ -145,6 +142,11 @@ impl Check {
         let bytes = if self.is_stream { ByteCharge::in_steps(bytes) } else { bytes };
         self.session.charge_received(bytes)
     }
+}
+
+/// A message above the call's limit does not count, since the decoder refuses it unread.
+fn is_large(length: usize, call: CallLimit) -> bool {
+    (REQUEST_BYTES_MAX + 1..=call.bytes_max).contains(&length)
 }
 
 /// Refuses a message whose lists would take more than a quarter of the memory.
