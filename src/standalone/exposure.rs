@@ -8,7 +8,10 @@ use std::{
 };
 
 use geminga_broker::{BrokerConfig, config::BrokerAuthMode};
-use geminga_runtime::secret::{Secret, unguessable};
+use geminga_runtime::{
+    private,
+    secret::{Secret, unguessable},
+};
 
 use super::StartError;
 
@@ -23,6 +26,10 @@ pub(super) fn settle(
     is_chosen: bool,
 ) -> Result<(), StartError> {
     let unusable = |source| StartError::Directory { directory: directory.to_owned(), source };
+    // A copy or a restore may have opened them to others.
+    for name in [ADMIN_TOKEN, ENCRYPTION_KEY, "bookies"] {
+        private::restrict(&directory.join(name));
+    }
     let is_open_container = broker.dev_container.is_some()
         && broker.auth.mode == BrokerAuthMode::Open
         && (is_chosen || !directory.join("metadata").exists() || directory.join(DEV_MARK).exists());
@@ -91,6 +98,23 @@ fn set_mark(mark: &Path, is_set: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_start_closes_the_secrets_and_messages_of_an_existing_directory_to_others() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let paths = [ADMIN_TOKEN, ENCRYPTION_KEY, "bookies"].map(|it| directory.path().join(it));
+        fs::write(&paths[0], "token").unwrap();
+        fs::write(&paths[1], "key").unwrap();
+        fs::create_dir(&paths[2]).unwrap();
+        for (path, mode) in paths.iter().zip([0o644, 0o644, 0o755]) {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        }
+        let mut broker = BrokerConfig::new("standalone", "127.0.0.1:1".parse().unwrap());
+        settle(directory.path(), &mut broker, false).unwrap();
+        let modes = paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o600, 0o600, 0o700]);
+    }
 
     #[test]
     fn a_development_container_does_not_open_data_that_had_authentication() {
