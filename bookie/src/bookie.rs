@@ -80,16 +80,17 @@ impl Bookie {
         }
         let mut guard = DiskGuard::new(shared.config.disk);
         disk_guard::check(shared, &mut guard).await?;
-        disk_task(shared, "journal", JournalWriter::new(Arc::clone(shared), current, next).run());
-        disk_task(shared, "checkpoints", checkpointer::run(Arc::clone(shared)));
-        disk_task(shared, "disk guard", disk_guard::run(Arc::clone(shared), guard));
-        disk_task(shared, "disk probe", disk_probe::run(Arc::clone(shared)));
-        disk_task(shared, "gc", gc::run(Arc::clone(shared)));
-        disk_task(shared, "store revision", gc::follow_revision(Arc::clone(shared)));
-        disk_task(shared, "store changes", store_changes::run(Arc::clone(shared)));
-        disk_task(shared, "unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
-        disk_task(shared, "maintenance", maintenance::run(Arc::clone(shared)));
-        disk_task(shared, "damage", maintenance::repairing::run(Arc::clone(shared)));
+        let tasks = CriticalTasks::of_disk(shared);
+        tasks.spawn("journal", JournalWriter::new(Arc::clone(shared), current, next).run());
+        tasks.spawn("checkpoints", checkpointer::run(Arc::clone(shared)));
+        tasks.spawn("disk guard", disk_guard::run(Arc::clone(shared), guard));
+        tasks.spawn("disk probe", disk_probe::run(Arc::clone(shared)));
+        tasks.spawn("gc", gc::run(Arc::clone(shared)));
+        tasks.spawn("store revision", gc::follow_revision(Arc::clone(shared)));
+        tasks.spawn("store changes", store_changes::run(Arc::clone(shared)));
+        tasks.spawn("unconfirmed ledgers", unconfirmed::run(Arc::clone(shared)));
+        tasks.spawn("maintenance", maintenance::run(Arc::clone(shared)));
+        tasks.spawn("damage", maintenance::repairing::run(Arc::clone(shared)));
         Ok(())
     }
 
@@ -105,7 +106,8 @@ impl Bookie {
         }
         let (shared, store) = (&disks[0], &disks[0].store);
         let has_lost_disk = disks.iter().any(|disk| disk.config.disks_on_volume > 1);
-        critical(shared, "limbo", limbo::run(Arc::clone(shared), has_lost_disk));
+        let tasks = CriticalTasks::of_bookie(shared);
+        tasks.spawn("limbo", limbo::run(Arc::clone(shared), has_lost_disk));
         let found = cookie::read_store(store, &shared.config.id).await?;
         let Some(found) = found else {
             return Err(cookie::absent(store, &shared.config.id).await?.into());
@@ -121,8 +123,8 @@ impl Bookie {
             found.revision,
             registered,
         );
-        critical(shared, "registration", run);
-        critical(shared, "journal mark", journal_mark::run(Arc::clone(disks)));
+        tasks.spawn("registration", run);
+        tasks.spawn("journal mark", journal_mark::run(Arc::clone(disks)));
         let wait = is_registered.wait_for(|registered| *registered);
         match tokio::time::timeout(shared.config.start_timeout, wait).await {
             Ok(Ok(_)) => Ok(keeper),
@@ -270,26 +272,31 @@ impl Drop for EndsOnDrop<'_> {
     }
 }
 
-/// Starts a task whose failure is that of its disk (D3).
-fn disk_task(
-    shared: &Arc<BookieState>,
-    name: &'static str,
-    task: impl Future<Output = io::Result<()>> + Send + 'static,
-) {
-    let ending = Arc::clone(shared);
-    shared.tasks.spawn_critical(name, async move {
-        task.await.inspect_err(|error| ending.fail(&format!("{name}: {error}")))
-    });
+/// Starts tasks whose failure ends the bookie.
+struct CriticalTasks<'a> {
+    shared: &'a Arc<BookieState>,
+    on_failure: fn(&BookieState, &str),
 }
 
-/// Starts a task of the bookie as a whole, whose failure ends it.
-fn critical(
-    shared: &Arc<BookieState>,
-    name: &'static str,
-    task: impl Future<Output = io::Result<()>> + Send + 'static,
-) {
-    let ending = Arc::clone(shared);
-    shared.tasks.spawn_critical(name, async move {
-        task.await.inspect_err(|error| ending.end(Some(&format!("{name}: {error}"))))
-    });
+impl<'a> CriticalTasks<'a> {
+    /// For tasks whose failure is that of their disk (D3).
+    fn of_disk(shared: &'a Arc<BookieState>) -> Self {
+        Self { shared, on_failure: BookieState::fail }
+    }
+
+    /// For tasks of the bookie as a whole.
+    fn of_bookie(shared: &'a Arc<BookieState>) -> Self {
+        Self { shared, on_failure: |shared, cause| shared.end(Some(cause)) }
+    }
+
+    fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = io::Result<()>> + Send + 'static,
+    ) {
+        let (ending, on_failure) = (Arc::clone(self.shared), self.on_failure);
+        self.shared.tasks.spawn_critical(name, async move {
+            task.await.inspect_err(|error| on_failure(&ending, &format!("{name}: {error}")))
+        });
+    }
 }

@@ -6,7 +6,7 @@
 //! ```
 //! A crash in between is resumed under the same uuids, so that a store transaction of unknown outcome is found again (MD3).
 
-use std::{io, path::Path, time::Duration};
+use std::{io, time::Duration};
 
 use bytes::{Buf, BufMut};
 use geminga_metadata::{
@@ -98,6 +98,8 @@ pub enum CookieError {
     OlderStore { here: i64, in_store: i64 },
 }
 
+/// The reason why an empty directory does not serve beside others (D14).
+pub(crate) const EMPTY: &str = "it is empty, and another disk has data";
 /// The reason why the directory of a lost disk is not used again (D17).
 pub(crate) const GIVEN_UP: &str =
     "it was given up, and the directory that took its place is missing";
@@ -107,6 +109,14 @@ impl CookieError {
     pub(crate) fn is_misplaced(&self) -> bool {
         matches!(self, Self::Foreign { .. } | Self::OtherPosition { .. })
     }
+}
+
+/// The error of the first directory that is intact but in the wrong place.
+pub(crate) fn first_misplaced<'a>(
+    cookies: impl IntoIterator<Item = &'a Result<Local, CookieError>>,
+) -> Option<CookieError> {
+    let mut errors = cookies.into_iter().filter_map(|local| local.as_ref().err());
+    errors.find(|error| error.is_misplaced()).cloned()
 }
 
 /// The position of a directory among a bookie's disks. It decides which ledgers the directory stores (D14).
@@ -168,11 +178,10 @@ struct LocalCookie {
 const FORMAT: u32 = 1;
 /// The format of the local cookies of a bookie with several disks. A version that would serve one of them alone refuses it.
 const SEVERAL_DISKS: u32 = 2;
-const COOKIE: &str = "cookie";
+/// The name of the local cookie.
+pub(crate) const COOKIE: &str = "cookie";
 const PROVISIONAL: &str = "part-cookie";
 const FINAL_PART: &str = "part-cookie-final";
-/// The prefix of a subdirectory that serves as a lost disk. The disk's number follows it (D17).
-pub(crate) const SUBSTITUTE: &str = "disk-";
 /// The name of the lock file.
 pub(crate) const LOCK: &str = "lock";
 /// The counter that incarnation numbers come from.
@@ -189,14 +198,14 @@ pub(crate) enum Local {
     Empty,
 }
 
-/// Whether no bookie has served from this directory yet, nor from a substitute in it (D17). Blocking.
-#[must_use]
-pub fn is_new(directory: &Path) -> bool {
-    let entries = directory.read_dir().into_iter().flatten().flatten();
-    let substitutes =
-        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SUBSTITUTE));
-    let mut all = substitutes.map(|entry| entry.path()).chain([directory.to_owned()]);
-    !all.any(|directory| directory.join(COOKIE).exists())
+impl Local {
+    /// The incarnation that the directory was formatted for, if any.
+    pub(crate) fn uuid(&self) -> Option<[u8; 16]> {
+        match self {
+            Self::Known(identity) | Self::Unfinished(identity) => Some(identity.uuid),
+            Self::Empty => None,
+        }
+    }
 }
 
 /// Reads the local cookie and compares it with what this bookie is meant to be. Blocking.

@@ -5,42 +5,37 @@
 
 use std::io;
 
-use bytes::{Buf, BufMut};
 use geminga_metadata::{Compare, Op, Revision, SharedStore, StoreError, Txn, TxnOutcome, keys};
-use geminga_runtime::disk::{Disk, OpenMode};
+use geminga_runtime::disk::Disk;
 use prost::Message;
 
-use crate::{cookie::StoreCookie, journal::format::crc32c};
+use crate::{
+    cookie::StoreCookie,
+    small_file::{self, Found},
+};
 
 /// A directory without this file has epoch 0.
 pub(crate) const NAME: &str = "epoch";
-const BYTES: usize = 8 + 4;
 
 /// An epoch that is higher than all earlier ones, also after a restore of the store.
 pub(crate) fn next(generation: u8, revision: Revision) -> u64 {
     u64::from(generation) << 56 | revision.0.cast_unsigned()
 }
 
-/// The content of the file.
-pub(crate) fn encode(epoch: u64) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(BYTES);
-    bytes.put_u64_le(epoch);
-    bytes.put_u32_le(crc32c(&bytes));
-    bytes
+/// Saves the directory's epoch. Blocking.
+pub(crate) fn write(disk: &dyn Disk, epoch: u64) -> io::Result<()> {
+    small_file::write(disk, NAME, &epoch.to_le_bytes())
 }
 
 /// The directory's epoch. Blocking.
 pub(crate) fn read(disk: &dyn Disk) -> io::Result<u64> {
-    if !disk.list()?.iter().any(|name| name == NAME) {
-        return Ok(0);
+    match small_file::read(disk, NAME)? {
+        Found::Missing => Ok(0),
+        Found::Damaged => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, "the file `epoch` is damaged"))
+        }
+        Found::Whole(bytes) => Ok(u64::from_le_bytes(bytes)),
     }
-    let mut bytes = [0u8; BYTES];
-    let got = disk.open(NAME, OpenMode::Read)?.read_at(&mut bytes, 0)?;
-    let epoch = (&bytes[..]).get_u64_le();
-    if got < BYTES || encode(epoch) != bytes {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file `epoch` is damaged"));
-    }
-    Ok(epoch)
 }
 
 /// The lowest epoch with which a directory may serve as this disk.

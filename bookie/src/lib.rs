@@ -50,6 +50,9 @@ pub mod fencing;
 // Journal files, runs, tables and checkpoints.
 mod storage_files;
 
+// Small files with a checksum.
+mod small_file;
+
 // The directory's identity, and the store revision that it has seen.
 mod cookie;
 mod store_revision;
@@ -89,12 +92,12 @@ mod volumes;
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
 pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
-pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER, is_new};
+pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER};
 pub use directory::open_directory;
 pub use metrics::{AutoRecoveryMetrics, BookieMetrics};
 pub use newer::Newer;
 pub use start::{BookieParts, StartError};
-pub use volumes::{Ended, Place, VolumeSet, Volumes};
+pub use volumes::{Ended, Place, VolumeSet, Volumes, is_new};
 
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use geminga_metadata::{Change, ChangeCounter, Revision, StoreError, StoreState};
 use geminga_runtime::disk::{Disk, OpenMode};
 
-use crate::{journal::format::crc32c, state::BookieState, store_revision::replace_file};
+use crate::{journal::format::crc32c, small_file, state::BookieState};
 
 const NAME: &str = "store-changes";
 /// The count, and a checksum that also covers the counter's key: the count of another generation or cluster reads as none.
@@ -74,7 +74,7 @@ pub(crate) async fn save(shared: &Arc<BookieState>, count: u64) -> bool {
     let mut saved = shared.changes_saved.lock().await;
     if count > *saved {
         let bytes = encode(&shared.counter, count);
-        let write = move |state: &BookieState| replace_file(&*state.disk, NAME, &bytes);
+        let write = move |state: &BookieState| small_file::replace(&*state.disk, NAME, &bytes);
         match shared.run(&shared.read_io, write).await {
             Ok(()) => *saved = count,
             Err(error) => tracing::debug!(%error, "the change count is not saved"),

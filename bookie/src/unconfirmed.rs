@@ -20,9 +20,7 @@ use geminga_proto::{
 };
 use geminga_runtime::disk::{Disk, OpenMode};
 
-use crate::{
-    journal::format::crc32c, state::BookieState, store_changes, store_revision::replace_file,
-};
+use crate::{journal::format::crc32c, small_file, state::BookieState, store_changes};
 
 /// Ledger ids, and a checksum.
 const NAME: &str = "store-unconfirmed";
@@ -44,8 +42,7 @@ pub(crate) fn save(shared: &BookieState) -> io::Result<()> {
     if bytes.is_empty() {
         return Ok(()); // an older list costs one check after a start
     }
-    bytes.put_u32_le(crc32c(&bytes));
-    replace_file(&*shared.disk, NAME, &bytes)
+    small_file::write(&*shared.disk, NAME, &bytes)
 }
 
 /// The saved unconfirmed ledgers, or none if the file is damaged. Blocking.

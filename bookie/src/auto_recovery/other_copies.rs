@@ -85,7 +85,6 @@ async fn is_copied(
         let Some(slot) = part.slots.iter().position(|holder| *holder == Some(own)) else {
             return true;
         };
-        let mut entries = part.assigned(metadata.quorum, Slot(slot));
-        entries.all(|entry| !plan::sources(metadata.quorum, (at, part), &lists, entry).is_empty())
+        plan::without_source(metadata.quorum, (at, part), &lists, Slot(slot)).next().is_none()
     })
 }

@@ -78,6 +78,18 @@ pub(crate) fn sources(
     quorum.write_set(entry).filter(shows).filter_map(holder).collect()
 }
 
+/// The entries of a slot that no holder's LIST showed, ascending.
+pub(crate) fn without_source(
+    quorum: Quorum,
+    part: (usize, &Part),
+    lists: &Lists,
+    slot: Slot,
+) -> impl Iterator<Item = EntryId> {
+    part.1
+        .assigned(quorum, slot)
+        .filter(move |entry| sources(quorum, part, lists, *entry).is_empty())
+}
+
 /// One slot to be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Task {

@@ -212,11 +212,17 @@ async fn carry_out(
 ) -> Result<Done, StoreError> {
     let metadata = listed.ledger.value.clone();
     let source = (task.part, part);
-    let given = |e| !plan::sources(metadata.quorum, source, lists, e).is_empty();
-    let lost = || part.assigned(metadata.quorum, task.slot).filter(|e| !given(*e)).count() as u64;
+    let lost = || plan::without_source(metadata.quorum, source, lists, task.slot).count() as u64;
     // A full bookie cannot be refilled, so another takes its slot if one can.
     let moves = task.replace || (bookies.is_full(task.holder) && lost() == 0);
     let other = if moves { choose(parts, listed, part, task, bookies) } else { None };
+    if task.replace && other.is_some() {
+        // An absent holder may come back with an entry that no peer has, so it keeps its slot (A4).
+        let lost = lost();
+        if lost > 0 {
+            return Ok(Done::Without(lost));
+        }
+    }
     let task = Task { replace: task.replace || other.is_some(), ..task };
     let target = if task.replace { other } else { task.holder };
     let Some(to) = target else {
@@ -227,13 +233,6 @@ async fn carry_out(
         );
         return Ok(Done::Not);
     };
-    if task.replace {
-        // An absent holder may come back with an entry that no peer has, so it keeps its slot (A4).
-        let lost = lost();
-        if lost > 0 {
-            return Ok(Done::Without(lost));
-        }
-    }
     let none = EntrySet::default();
     let held = match lists.get(&(task.part, task.slot.0)) {
         Some(Some(shown)) if !task.replace => shown,

@@ -1,17 +1,16 @@
 //! Judges the cookies of all disks together: a bookie serves only with a directory for each (D14). Pure.
 
-use crate::cookie::{CookieError, Local};
+use crate::cookie::{self, CookieError, Local};
 
 /// The state of a bookie's directories as a whole.
 pub(super) fn combine(disks: &[Result<Local, CookieError>]) -> Result<Local, CookieError> {
     if let [only] = disks {
         return only.clone();
     }
-    let is_misplaced =
-        |disk: &&Result<Local, CookieError>| matches!(disk, Err(error) if error.is_misplaced());
-    if let Some(misplaced) = disks.iter().find(is_misplaced) {
-        return misplaced.clone();
+    if let Some(error) = cookie::first_misplaced(disks) {
+        return Err(error);
     }
+    let uuid = |disk: &Result<Local, CookieError>| disk.as_ref().ok()?.uuid();
     let first = disks.iter().find_map(uuid);
     let Some(disk) = disks.iter().position(|disk| first.is_none() || uuid(disk) != first) else {
         // The first disk is the first to join a generation.
@@ -23,16 +22,9 @@ pub(super) fn combine(disks: &[Result<Local, CookieError>]) -> Result<Local, Coo
         return Ok(Local::Empty);
     }
     let why = match &disks[disk] {
-        Ok(Local::Empty) => "it is empty, and another disk has data".to_owned(),
+        Ok(Local::Empty) => cookie::EMPTY.to_owned(),
         Ok(_) => "it belongs to another incarnation than disk 0".to_owned(),
         Err(error) => error.to_string(),
     };
     Err(CookieError::DiskLost { disk, why })
-}
-
-fn uuid(disk: &Result<Local, CookieError>) -> Option<[u8; 16]> {
-    match disk {
-        Ok(Local::Known(identity) | Local::Unfinished(identity)) => Some(identity.uuid),
-        Ok(Local::Empty) | Err(_) => None,
-    }
 }

@@ -242,6 +242,22 @@ async fn a_disk_with_the_last_copy_of_an_entry_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_was_kept_and_came_back_does_not_prolong_the_next_wait() {
+    let (mut cluster, machine, mut set, _) = three().await;
+    cluster.put(keys::auto_recovery_pause(), Vec::new()).await;
+    cluster.kill(SICK);
+    let disk = machine.unmount(Place::own(1));
+    assert!(refusal(&mut set, 130).await.ends_with("auto-recovery is paused"));
+    machine.mount(Place::own(1), disk);
+    serve(&mut cluster, SICK, &mut set, 0).await;
+    cluster.delete(keys::auto_recovery_pause()).await;
+    cluster.kill(SICK);
+    machine.unmount(Place::own(1));
+    serve(&mut cluster, SICK, &mut set, 130).await;
+    assert_refilled(&cluster, &machine).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn bookies_that_all_miss_a_volume_give_up_nothing() {
     let mut cluster = Cluster::new(0).await;
     let machines = [1, 2, 3].map(|number| Machine::new(&cluster, number));

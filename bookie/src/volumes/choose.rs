@@ -6,7 +6,7 @@ use super::{
     Place,
     examine::{Candidate, Content},
 };
-use crate::cookie::{CookieError, Identity, Local};
+use crate::cookie::{self, CookieError, Identity, Local};
 
 /// The directory that serves as a disk.
 #[derive(Clone, Debug)]
@@ -27,8 +27,7 @@ pub(super) fn newest_identity(candidates: &[Candidate]) -> Option<&Identity> {
 /// The error of a directory that is intact and in the wrong place. No disk is given up for such a mistake.
 pub(super) fn misplaced(candidates: &[Candidate]) -> Option<CookieError> {
     let own = candidates.iter().filter(|candidate| candidate.place.substitute_for.is_none());
-    let mut errors = own.filter_map(|own| own.content.as_ref().ok()?.local.clone().err());
-    errors.find(CookieError::is_misplaced)
+    cookie::first_misplaced(own.filter_map(|own| Some(&own.content.as_ref().ok()?.local)))
 }
 
 /// The incarnation's directory with the highest epoch for this disk, or the reason why there is none.
@@ -43,7 +42,8 @@ pub(super) fn choose(
 ) -> Result<Result<Home, String>, CookieError> {
     let mut fitting: Vec<(Place, &Content)> = Vec::new();
     let mut why = String::new();
-    for Candidate { place, content, .. } in candidates.iter().filter(|found| found.disk == disk) {
+    for Candidate { place, content } in candidates.iter().filter(|found| found.place.disk() == disk)
+    {
         let is_own = place.substitute_for.is_none();
         match fits(content, identity, epoch_min.max(u64::from(!is_own))) {
             Ok(content) => fitting.push((*place, content)),
@@ -72,11 +72,11 @@ fn fits<'a>(
     let content = content.as_ref().map_err(ToString::to_string)?;
     match &content.local {
         Err(error) => Err(error.to_string()),
-        Ok(Local::Known(found) | Local::Unfinished(found)) if found.uuid != identity.uuid => {
+        Ok(local) if local.uuid().is_some_and(|uuid| uuid != identity.uuid) => {
             Err("it belongs to another incarnation".to_owned())
         }
-        _ if content.epoch < epoch_min => Err(crate::cookie::GIVEN_UP.to_owned()),
-        Ok(Local::Empty) => Err("it is empty, and another disk has data".to_owned()),
+        _ if content.epoch < epoch_min => Err(cookie::GIVEN_UP.to_owned()),
+        Ok(Local::Empty) => Err(cookie::EMPTY.to_owned()),
         Ok(_) => Ok(content),
     }
 }

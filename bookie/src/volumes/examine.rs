@@ -15,8 +15,6 @@ use crate::{
 /// A directory that may serve as one disk.
 #[derive(Debug)]
 pub(super) struct Candidate {
-    /// The disk's number.
-    pub(super) disk: usize,
     pub(super) place: Place,
     pub(super) content: io::Result<Content>,
 }
@@ -40,9 +38,8 @@ pub(super) fn examine(
     let substitutes = (0..count).map(|disk| Place { volume, substitute_for: Some(disk) });
     let substitutes = substitutes.filter(|place| volumes.exists(*place));
     let candidate = |place: Place| {
-        let number = place.substitute_for.unwrap_or(volume);
-        let content = content(volumes, place, cluster, bookie, DiskPosition { number, count });
-        Candidate { disk: number, place, content }
+        let position = DiskPosition { number: place.disk(), count };
+        Candidate { place, content: content(volumes, place, cluster, bookie, position) }
     };
     [Place::own(volume)].into_iter().chain(substitutes).map(candidate).collect()
 }

@@ -11,67 +11,35 @@
 mod choose;
 mod examine;
 mod failures;
+mod homes;
+mod place;
+mod running;
 mod substitute;
 
-use std::{
-    collections::BTreeMap,
-    fmt, io,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{fmt, io, sync::Arc, time::Duration};
 
-use futures::future::join_all;
 use geminga_ledger::bookie_rpc::SharedBookies;
-use geminga_metadata::{Cluster, SharedStore, keys};
+use geminga_metadata::SharedStore;
 use geminga_proto::Feature;
 use geminga_runtime::{disk::SharedDisk, io::Io};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::{
-    choose::{Home, choose, misplaced, newest_identity},
-    examine::{Candidate, examine},
-    failures::Failures,
-    substitute::{Kept, Substitution},
+use self::{choose::Home, failures::Failures, substitute::Kept};
+pub use self::{
+    place::{Place, is_new},
+    running::Ended,
 };
 use crate::{
-    auto_recovery::reason_to_keep,
     bookie::Bookie,
     config::BookieConfig,
-    cookie, disk_epoch,
     disk_health::STALLED_SECONDS,
     disk_probe::ProbeFile,
-    newer::is_newer,
-    placement::disk_number,
     start::{BookieParts, StartError},
 };
 
 /// The shortest pause between two scans of all ledgers, and after a start that has failed on a disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const STALL: Duration = Duration::from_secs(STALLED_SECONDS as u64);
-const READ_ONLY: &str = "its file system is read-only";
-
-/// The location of a directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// The number of the configured directory, from 0.
-    pub volume: usize,
-    /// None for that directory itself. Otherwise its subdirectory that serves as this disk.
-    pub substitute_for: Option<usize>,
-}
-
-impl Place {
-    /// The configured directory of a disk.
-    #[must_use]
-    pub fn own(volume: usize) -> Self {
-        Self { volume, substitute_for: None }
-    }
-
-    /// The name of the subdirectory, which is part of the stored format.
-    #[must_use]
-    pub fn subdirectory(self) -> Option<String> {
-        self.substitute_for.map(|disk| format!("{}{disk}", cookie::SUBSTITUTE))
-    }
-}
 
 /// A bookie's configured directories, one on each volume.
 pub trait Volumes: fmt::Debug + Send + Sync + 'static {
@@ -94,15 +62,6 @@ pub trait Volumes: fmt::Debug + Send + Sync + 'static {
     fn parts(&self, disk: usize, directory: SharedDisk) -> io::Result<BookieParts>;
 }
 
-/// The reason why a bookie has ended by itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
-    /// One of several disks has failed. [`VolumeSet::start`] starts the bookie again, if need be without it.
-    DiskFailed(String),
-    /// See [`Bookie::failed`].
-    ForGood(String),
-}
-
 /// Starts a bookie on the volumes that work, and remembers since when the others do not.
 #[derive(Debug)]
 pub struct VolumeSet {
@@ -116,6 +75,7 @@ pub struct VolumeSet {
     failures: Failures,
     /// Whether the last attempt to start could have given up a disk.
     may_substitute: bool,
+    /// Why the failing disks are not given up. It holds only until the bookie starts.
     kept: Option<Kept>,
 }
 
@@ -161,6 +121,7 @@ impl VolumeSet {
         match started {
             Ok(bookie) => {
                 self.config.take_new_incarnation = false; // the operator has asked for one start
+                self.kept = None;
                 Ok(bookie)
             }
             Err(StartError::OnDisk { disk, source }) if self.may_substitute => {
@@ -232,184 +193,14 @@ impl VolumeSet {
         }
     }
 
-    /// Waits until the bookie ends by itself. Ends it if a disk stays stalled or read-only, and can be given up. Cancel-safe.
-    pub async fn ended(&mut self, bookie: &Bookie) -> Ended {
-        let started = Instant::now();
-        let may_restart = || self.gives_up_disks() && bookie.disks()[0].has(Feature::LostDisks);
-        let ended = tokio::select! {
-            biased;
-            cause = bookie.failed() => match bookie.failed_disk().filter(|_| may_restart()) {
-                Some(disk) => Ok((disk, cause, Instant::now())),
-                None => Err(cause),
-            },
-            (disk, since) = self.until_fault_lasts(bookie), if self.gives_up_disks() => {
-                bookie.kill();
-                let is_stalled = bookie.disks()[disk].is_stalled();
-                Ok((disk, if is_stalled { stalled() } else { READ_ONLY.to_owned() }, since))
-            }
-        };
-        let (disk, cause, since) = match ended {
-            Ok(failure) => failure,
-            Err(cause) => return Ended::ForGood(cause),
-        };
-        self.failures.on_served(since.duration_since(started));
-        self.failures.on_failed_run(disk, cause.clone(), since, Instant::now());
-        Ended::DiskFailed(format!("disk {disk} has failed: {cause}"))
+    /// Whether the settings and the cluster's features, which `has` reports, allow the bookie to give up a disk.
+    fn may_give_up_disks(&self, has: impl FnOnce(Feature) -> bool) -> bool {
+        self.is_set_to_give_up_disks() && has(Feature::LostDisks)
     }
 
-    fn gives_up_disks(&self) -> bool {
+    fn is_set_to_give_up_disks(&self) -> bool {
         self.volumes.count() > 1 && !self.config.disk_lost_after.is_zero()
     }
-
-    /// Waits until a disk has taken no writes for `disk_lost_after`, another works, and other bookies have the entries. Returns the
-    /// disk and the start of its fault. Until then the bookie serves reads, since it may have a last copy (D16).
-    async fn until_fault_lasts(&self, bookie: &Bookie) -> (usize, Instant) {
-        let (disks, mut faults) = (bookie.disks(), BTreeMap::<usize, Instant>::new());
-        let is_faulty = |disk: usize| {
-            disks[disk].is_stalled() || disks[disk].is_read_only.load(Ordering::Relaxed)
-        };
-        loop {
-            sleep(Duration::from_secs(1)).await;
-            faults.retain(|disk, _| is_faulty(*disk));
-            for disk in (0..disks.len()).filter(|disk| is_faulty(*disk)) {
-                faults.entry(disk).or_insert_with(Instant::now);
-            }
-            let Some((&disk, &since)) = faults.iter().min_by_key(|(_, since)| **since) else {
-                continue;
-            };
-            let is_due = since.elapsed() >= self.config.disk_lost_after;
-            if !is_due || faults.len() == disks.len() || !disks[0].has(Feature::LostDisks) {
-                continue;
-            }
-            let (own, begun) = (bookie.incarnation(), Instant::now());
-            let is_affected = |ledger| faults.contains_key(&disk_number(ledger, disks.len()));
-            match reason_to_keep(&self.store, &self.bookies, own, is_affected).await {
-                Ok(None) if is_faulty(disk) => return (disk, since),
-                Ok(Some(why)) => {
-                    tracing::warn!(
-                        bookie_id = self.config.id,
-                        disk,
-                        why,
-                        "faulty disk is not given up"
-                    );
-                }
-                Ok(None) | Err(_) => {}
-            }
-            sleep(scan_pause(begun).max(STALL)).await;
-        }
-    }
-
-    /// The directory of each disk. Formats substitutes for the disks that are due.
-    async fn homes(&mut self) -> Result<Vec<Home>, StartError> {
-        self.may_substitute = false;
-        let count = self.volumes.count();
-        let cluster = if count > 1 { self.cluster().await? } else { None };
-        let Some(cluster) = cluster else { return self.own_directories().await };
-        let candidates = self.examine_all(&cluster).await?;
-        if let Some(error) = misplaced(&candidates) {
-            return Err(error.into());
-        }
-        let Some(identity) = newest_identity(&candidates).cloned() else {
-            return own_among(candidates);
-        };
-        let cookie = cookie::read_store(&self.store, &self.config.id).await?;
-        let cookie = cookie.filter(|cookie| cookie.check(&identity).is_ok());
-        let mut found: Vec<Result<Home, String>> = Vec::new();
-        for disk in 0..count {
-            let epoch_min = cookie.as_ref().map_or(0, |cookie| disk_epoch::required(cookie, disk));
-            found.push(choose(&candidates, disk, &identity, epoch_min)?);
-        }
-        let may_substitute = self.gives_up_disks()
-            && !self.config.take_new_incarnation
-            && cluster.feature_level >= Feature::LostDisks.level()
-            && !cluster.restoring
-            && identity.generation == cluster.generation;
-        let Some(cookie) = cookie.filter(|_| may_substitute) else {
-            let all: Option<Vec<Home>> = found.into_iter().map(Result::ok).collect();
-            return all.map_or_else(|| own_among(candidates), Ok);
-        };
-        self.may_substitute = true;
-        for (disk, found) in found.iter().enumerate() {
-            self.failures.on_examined(disk, found.as_ref().err().cloned(), Instant::now());
-        }
-        let (lost, mut next_step) = (self.failures.take_due(), self.time_left());
-        if !lost.is_empty() {
-            let substitution = Substitution { set: self, cluster, identity, cookie, lost: &lost };
-            match substitution.carry_out(&mut found).await? {
-                Ok(()) => lost.keys().for_each(|disk| self.failures.forget(*disk)),
-                Err(why) => next_step = format!("It is not given up, because {why}"),
-            }
-        }
-        let waits = |(disk, found): (usize, Result<Home, String>)| {
-            found.map_err(|why| format!("disk {disk} cannot be used: {why}. {next_step}"))
-        };
-        let homes: Result<Vec<Home>, String> = found.into_iter().enumerate().map(waits).collect();
-        homes.map_err(StartError::WaitsForDisk)
-    }
-
-    fn time_left(&self) -> String {
-        format!(
-            "Mount or repair it. After {} s (bookie.disk_lost_after_ms) the bookie continues without it",
-            self.config.disk_lost_after.as_secs()
-        )
-    }
-
-    async fn cluster(&self) -> Result<Option<Cluster>, StartError> {
-        let (_, found) = self.store.get(&keys::cluster()).await?;
-        Ok(found.and_then(|found| Cluster::decode(&found.value).ok()))
-    }
-
-    async fn own_directories(&self) -> Result<Vec<Home>, StartError> {
-        let mut homes: Vec<Home> = Vec::new();
-        for (volume, thread) in self.threads.iter().enumerate() {
-            let (volumes, place) = (Arc::clone(&self.volumes), Place::own(volume));
-            let directory = thread.run(move || volumes.open(place)).await;
-            homes.push(Home { place, directory: directory.map_err(StartError::directory)? });
-        }
-        Ok(homes)
-    }
-
-    /// Examines all volumes at once. One that does not answer counts as failed.
-    async fn examine_all(&self, cluster: &Cluster) -> Result<Vec<Candidate>, StartError> {
-        let one = async |volume: usize| {
-            let (volumes, cluster) = (Arc::clone(&self.volumes), cluster.clone());
-            let (waiting, bookie) = (Arc::new(()), self.config.id.clone());
-            let is_awaited = Arc::downgrade(&waiting);
-            let work = self.threads[volume].run(move || {
-                // Attempts queue up behind a hung one, and must not touch the volume when it returns.
-                let is_awaited = is_awaited.strong_count() > 0;
-                if is_awaited { examine(&*volumes, volume, &cluster, &bookie) } else { Vec::new() }
-            });
-            timeout(STALL, work).await.unwrap_or_else(|_| {
-                let content = Err(io::Error::new(io::ErrorKind::TimedOut, stalled()));
-                vec![Candidate { disk: volume, place: Place::own(volume), content }]
-            })
-        };
-        let mut candidates: Vec<Candidate> = Vec::new();
-        for candidate in join_all((0..self.threads.len()).map(one)).await.into_iter().flatten() {
-            match candidate.content {
-                // Neither says anything against the volume.
-                Err(error) if is_newer(&error) || error.kind() == io::ErrorKind::ResourceBusy => {
-                    return Err(error.into());
-                }
-                _ => candidates.push(candidate),
-            }
-        }
-        Ok(candidates)
-    }
-}
-
-/// The configured directories. The start formats them if they are new, and otherwise says what is wrong.
-fn own_among(candidates: Vec<Candidate>) -> Result<Vec<Home>, StartError> {
-    let own = candidates.into_iter().filter(|candidate| candidate.place.substitute_for.is_none());
-    let home = |Candidate { disk, place, content }| match content {
-        Ok(content) => Ok(Home { place, directory: content.directory }),
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            Err(StartError::WaitsForDisk(format!("disk {disk} cannot be used: {error}")))
-        }
-        Err(error) => Err(StartError::directory(error)),
-    };
-    own.map(home).collect()
 }
 
 fn stalled() -> String {

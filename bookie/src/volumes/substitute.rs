@@ -79,9 +79,8 @@ impl Substitution<'_> {
         }
         disk_epoch::store(store, &self.cookie, epochs).await?;
         for (disk, home) in substitutes {
-            let (directory, bytes) = (home.directory.clone(), disk_epoch::encode(epoch));
-            let write = move || store_revision::replace_file(&*directory, disk_epoch::NAME, &bytes);
-            parts.read_io.run(write).await?;
+            let directory = home.directory.clone();
+            parts.read_io.run(move || disk_epoch::write(&*directory, epoch)).await?;
             tracing::error!(
                 bookie_id = self.set.config.id,
                 disk,
