@@ -2,15 +2,21 @@
 
 use std::io::{self, IsTerminal};
 
-use rustix::process::{getpgrp, getpid, getsid};
+use rustix::{
+    process::{getpgrp, getpid, setpgid},
+    termios::tcgetpgrp,
+};
 
 use super::{Code, Failure, output};
 
 /// Whether a person typed this command. An interactive shell makes it the leader of a process group; a script, even one that runs
 /// on a terminal, does not. `ssh -t` and `kubectl exec -t`, which scripts also use, make it the leader of a session.
+///
+/// A group or session from outside this PID namespace has the id 0, for which only `tcgetpgrp` returns an error. `setpgid` changes
+/// nothing for a group's leader, and fails for a session's.
 fn is_typed() -> bool {
-    let is_job = getpgrp() == getpid() && getsid(None).is_ok_and(|leader| leader != getpid());
-    is_job && io::stdin().is_terminal() && io::stderr().is_terminal()
+    let is_on_terminal = tcgetpgrp(io::stdin()).is_ok() && io::stderr().is_terminal();
+    is_on_terminal && getpgrp() == getpid() && setpgid(None, None).is_ok()
 }
 
 /// Asks `question` if a person typed the command, and has not said `yes` with a flag.

@@ -115,6 +115,7 @@ fn topic_delete_asks_a_person_and_never_a_script() {
         ("set -m;", "--yes", "\n", false, true),
         ("", "", "\n", false, true),
         ("exec", "", "\n", false, true),
+        ("unshare --map-root-user --pid --fork", "", "\n", false, true),
     ] {
         server.ok(&["topic", "create", "orders"]);
         let line = format!("{shell} \"$EXECUTABLE\" topic delete orders {flag}; exit");
