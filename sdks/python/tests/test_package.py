@@ -51,7 +51,8 @@ def test_it_installs_outside_the_checkout_and_works(source: str, server: str, to
 
 def examples_of_the_manual(workers: bool) -> list[str]:
     """Those that run until SIGTERM, or the others."""
-    examples = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/clients/python.md").read_text(), re.M | re.S)
+    pages = "".join((ROOT / page).read_text() for page in ("docs/clients/python.md", "README.md"))
+    examples = re.findall(r"^```python\n(.*?)^```", pages, re.M | re.S)
     return [example for example in examples if ("SIGTERM" in example) == workers]
 
 
