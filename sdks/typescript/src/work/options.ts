@@ -23,7 +23,7 @@ export interface NewSubscription {
   backoffMs?: number;
   backoffMsMax?: number;
   deadLetterTopic?: string;
-  /** The silence after which a consumer is lost, from 3 to 30 s. A slow handler has `processingMsMax` instead. */
+  /** The silence after which a consumer is lost, from 5 to 30 s. A slow handler has `processingMsMax` instead. */
   leaseMs?: number;
   filter?: string;
   /** Enables priorities up to this one. */

@@ -64,7 +64,7 @@ public final class Subscription {
         return this;
     }
 
-    /** Sets the silence after which a consumer is lost, from 3 to 30 seconds. A slow handler has {@link #processingTimeMax} instead. */
+    /** Sets the silence after which a consumer is lost, from 5 to 30 seconds. A slow handler has {@link #processingTimeMax} instead. */
     public Subscription lease(Duration lease) {
         open.getSettingsBuilder().setLeaseMs(Arguments.positiveMillis("lease", lease));
         return this;
