@@ -42,7 +42,9 @@ fn under(tool: &str, options: &[&str], data: &Path, output: &Path) -> Standalone
     let mut command = Command::new("valgrind");
     command.args([format!("--tool={tool}"), format!("--{tool}-out-file={}", output.display())]);
     command.args(options).arg(geminga_harness::executable());
-    Standalone::try_start_by(command, data, 1, "127.0.0.1:0", &[]).expect("it gets ready")
+    // Valgrind's own memory would raise the memory alarm, whose work would be counted.
+    let limit = [("GEMINGA_MEMORY_LIMIT_BYTES", "1GiB")];
+    Standalone::try_start_by(command, data, 1, "127.0.0.1:0", &limit).expect("it gets ready")
 }
 
 async fn small_messages(data: &Path) {
