@@ -75,7 +75,8 @@ def after(event: str, apps: list[Application], kept_since_ms: int) -> Iterator[O
     restart(apps)
     yield from work(apps, f"after a {event} and a restart")
     until_ms = now_ms()
-    wait(apps, lambda app: not app.missing(kept_since_ms, until_ms))
+    # An earlier send may be confirmed at any time until a later one is.
+    wait(apps, lambda app: app.works(until_ms) and not app.missing(kept_since_ms, until_ms))
     for app in apps:
         missing = app.missing(kept_since_ms, until_ms)
         yield outcome(app, f"misses nothing after a {event}", not missing, f"missing: {missing}")
