@@ -2,6 +2,7 @@
 //! says so; and clients that speak the protocol frame by frame.
 
 use std::{
+    cell::Cell,
     collections::VecDeque,
     future::Future,
     net::SocketAddr,
@@ -110,9 +111,15 @@ pub(crate) struct Settings {
     pub(crate) clock: SharedClock,
 }
 
-/// For a test that computes for long on the broker's thread. On a busy machine that counts as a pause, which closes all connections (O9).
-pub(crate) fn ignore_pauses(config: &mut BrokerConfig) {
-    config.limits.stale_after = 10 * TIMEOUT;
+thread_local! {
+    /// The `stale_after` of the brokers that this thread's test starts. They share the thread with it, so on a busy machine its
+    /// own computing would count as a pause, which closes all connections (O9).
+    static BROKERS_STALE_AFTER: Cell<Duration> = const { Cell::new(TIMEOUT.saturating_mul(10)) };
+}
+
+/// For a test of pauses, late requests or broken links: the brokers that it starts from now on have the product's `stale_after`.
+pub(crate) fn notice_absences() {
+    BROKERS_STALE_AFTER.set(STALE_AFTER);
 }
 
 /// The product's timeouts, except that a writer outlasts every outage of a test, and a close waits for all copies.
@@ -203,7 +210,8 @@ impl Cluster {
         store: &FaultyStore,
         change: impl FnOnce(&mut Settings),
     ) -> (Broker, Tasks) {
-        let broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
+        let mut broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
+        broker.limits.stale_after = BROKERS_STALE_AFTER.get();
         let managed =
             ManagedLedgerConfig { generation: self.generation, ..ManagedLedgerConfig::default() };
         let (ledgers, clock) = (ledger_config(), Arc::new(SystemClock));

@@ -13,7 +13,7 @@ use geminga_proto::{
 };
 
 use crate::{
-    harness::{Client, Cluster, batch, fact, ignore_pauses, reason, refused},
+    harness::{Client, Cluster, batch, fact, reason, refused},
     types::{TOPIC, consumer, delivery, open, publish_batch, settings, settle},
 };
 
@@ -94,7 +94,7 @@ async fn all_delayed_messages_of_a_range_are_cancelled_however_many() {
 async fn a_consumer_brings_tens_of_thousands_of_scattered_messages_back() {
     const MESSAGES: u32 = 80_000;
     const RANGES: usize = 10_000;
-    let cluster = Cluster::start_with(ignore_pauses).await;
+    let cluster = Cluster::start().await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let shared = settings(SubscriptionType::Shared);

@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::poll_fn, net::SocketAddr, pin::Pin};
 use axum::{body::HttpBody, http};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use geminga_broker::config::{AMQP_MANAGEMENT, BrokerConfig, ListenerConfig, REQUEST_BYTES_MAX};
+use geminga_broker::config::{AMQP_MANAGEMENT, ListenerConfig, REQUEST_BYTES_MAX};
 use geminga_proto::{
     FILE_DESCRIPTOR_SET,
     reason::Reason,
@@ -22,7 +22,7 @@ use tonic::{Status, client::GrpcService};
 
 use super::{ADMIN_TOKEN, TOPIC, on};
 use crate::{
-    harness::{Client, Cluster, TIMEOUT, eventually, ignore_pauses, reason},
+    harness::{Client, Cluster, TIMEOUT, eventually, reason},
     rest,
 };
 
@@ -38,15 +38,6 @@ const OTHER_PATHS: [(&str, &str); 8] = [
     ("PUT", "/admin/v2/tenants/t"),
     ("POST", "/admin/v2/schemas/public/default/t/schema"),
 ];
-
-/// These tests encode megabytes on the broker's thread.
-async fn start_with(change: impl FnOnce(&mut BrokerConfig)) -> Cluster {
-    Cluster::start_with(|config| {
-        ignore_pauses(config);
-        change(config);
-    })
-    .await
-}
 
 /// The bytes of requests beyond each connection's own 64 KiB.
 fn reading_bytes(cluster: &Cluster) -> u64 {
@@ -114,7 +105,7 @@ async fn announce(client: &Client, path: &str, bytes: usize) -> Status {
 
 #[tokio::test]
 async fn no_path_and_no_rpc_keeps_a_large_request_of_a_caller_without_a_grant() {
-    let cluster = start_with(|config| {
+    let cluster = Cluster::start_with(|config| {
         on(config);
         config.set_listener(ListenerConfig::new(AMQP_MANAGEMENT, ([127, 0, 0, 1], 0).into()));
     })
@@ -170,7 +161,7 @@ async fn no_path_and_no_rpc_keeps_a_large_request_of_a_caller_without_a_grant() 
 
 #[tokio::test]
 async fn a_large_body_needs_its_action_on_the_topic_in_its_path() {
-    let cluster = start_with(on).await;
+    let cluster = Cluster::start_with(on).await;
     cluster.client().await.topic(TOPIC, 1).await;
     let message = json!({"value": "x".repeat(REQUEST_BYTES_MAX)}).to_string();
     let writer = cluster.user("writer", &["publish public/default/t"]).await;
@@ -188,7 +179,7 @@ async fn a_large_body_needs_its_action_on_the_topic_in_its_path() {
 
 #[tokio::test]
 async fn json_is_counted_before_it_is_decoded_and_may_be_larger_than_protobuf() {
-    let cluster = start_with(on).await;
+    let cluster = Cluster::start_with(on).await;
     let many = format!(r#"{{"credentials":[{}{{}}]}}"#, "{},".repeat(REQUEST_BYTES_MAX));
     let (status, answer) = post(&cluster, ADMIN_TOKEN, "/v1/users", &many).await;
     assert_eq!(status, 413, "{answer}");
@@ -208,7 +199,7 @@ async fn json_is_counted_before_it_is_decoded_and_may_be_larger_than_protobuf() 
 
 #[tokio::test]
 async fn a_large_request_and_what_is_decoded_from_it_are_charged_while_the_call_lasts() {
-    let cluster = start_with(on).await;
+    let cluster = Cluster::start_with(on).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let subscriptions = "/v1/topics/public/default/t/subscriptions";
@@ -233,7 +224,7 @@ async fn a_large_request_and_what_is_decoded_from_it_are_charged_while_the_call_
 #[tokio::test]
 async fn a_publish_that_would_grow_beyond_a_quarter_of_the_memory_is_refused_before_it_is_decoded()
 {
-    let cluster = start_with(|config| config.limits.memory_bytes = 256 << 20).await;
+    let cluster = Cluster::start_with(|config| config.limits.memory_bytes = 256 << 20).await;
     let client = cluster.client().await;
     client.topic(TOPIC, 1).await;
     let index = RecordIndex { deliver_at_ms: vec![0; 9 << 20], ..RecordIndex::default() };

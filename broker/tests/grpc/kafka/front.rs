@@ -184,12 +184,7 @@ async fn a_batch_that_an_older_owner_could_not_decode_is_refused_for_good() {
 #[tokio::test]
 async fn a_fetch_gives_up_only_on_a_silent_owner_and_only_after_its_maximum_wait() {
     const TOPIC: &str = "public/default/t";
-    let pair = Pair::start(|config| {
-        front(config);
-        // No link counts as broken, so no broker steps aside.
-        config.limits.stale_after = 10 * TIMEOUT;
-    })
-    .await;
+    let pair = Pair::start(front).await;
     let (store, broker) = (&pair.cluster.store, pair.cluster.broker());
     let mut wire = Wire::to(broker).await;
     wire.create("t", 32, &[]).await;

@@ -28,7 +28,7 @@ use super::{
     caught, final_answer, retried, set_policies, until,
 };
 use crate::{
-    harness::{Cluster, Settings, TIMEOUT, ignore_pauses},
+    harness::{Cluster, Settings, TIMEOUT},
     kafka::adapter::Kafka,
     schemas::{NAMESPACE, avro},
 };
@@ -139,7 +139,6 @@ impl Scenario {
 
 fn small_ledgers(settings: &mut Settings) {
     Protocol::configure_all(settings);
-    ignore_pauses(&mut settings.broker);
     settings.broker.pulsar.message_bytes = CHUNK_BYTES as u64;
     settings.managed.roll_bytes = 100;
     settings.managed.tick = Duration::from_millis(200);
