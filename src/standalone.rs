@@ -56,6 +56,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::roles::Memory;
 
+/// The directory that has one directory for each bookie.
+const BOOKIES: &str = "bookies";
 /// Most bookies in one process.
 pub(crate) const BOOKIES_MAX: u32 = 16;
 /// Time for tasks to end after the parts that they belong to.
@@ -405,7 +407,7 @@ async fn start_bookie(
     (number, count): (u32, u32),
     common: &Common<'_>,
 ) -> Result<Bookie, StartError> {
-    let path = common.directory.join("bookies").join(number.to_string());
+    let path = common.directory.join(BOOKIES).join(number.to_string());
     let opened = open_directory(&path).and_then(|disk| disk.space().map(|space| (disk, space)));
     let (disk, space) =
         opened.map_err(|source| StartError::Directory { directory: path, source })?;
@@ -492,7 +494,7 @@ fn lock(directory: &Path) -> Result<File, StartError> {
 
 /// The number of bookies to run: never fewer than the directory has, because their copies would be missing.
 fn bookie_count(directory: &Path, asked: Option<u32>) -> Result<u32, StartError> {
-    let is_there = |number: &u32| directory.join("bookies").join(number.to_string()).is_dir();
+    let is_there = |number: &u32| directory.join(BOOKIES).join(number.to_string()).is_dir();
     let found = (0..BOOKIES_MAX).rev().find(is_there).map_or(0, |last| last + 1);
     match asked {
         Some(asked) if asked < found => {
@@ -532,12 +534,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         assert_eq!(bookie_count(directory.path(), None).expect("new"), 1);
         for number in 0..3 {
-            fs::create_dir_all(directory.path().join("bookies").join(number.to_string()))
+            fs::create_dir_all(directory.path().join(BOOKIES).join(number.to_string()))
                 .expect("writable");
         }
         assert_eq!(bookie_count(directory.path(), None).expect("as before"), 3);
         assert_eq!(bookie_count(directory.path(), Some(5)).expect("more"), 5);
-        fs::remove_dir(directory.path().join("bookies").join("1")).expect("empty");
+        fs::remove_dir(directory.path().join(BOOKIES).join("1")).expect("empty");
         assert_eq!(bookie_count(directory.path(), None).expect("one is missing"), 3);
         let refused = bookie_count(directory.path(), Some(1)).expect_err("fewer");
         assert!(refused.to_string().contains("has 3 bookies, and 1"), "{refused}");

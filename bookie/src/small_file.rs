@@ -1,4 +1,4 @@
-//! Files of a few bytes that end with their checksum, and are replaced as a whole.
+//! Small files that end with their checksum, and are replaced as a whole.
 
 use std::io;
 
@@ -6,11 +6,14 @@ use geminga_runtime::disk::{Disk, OpenMode};
 
 use crate::{journal::format::crc32c, storage_files::checkpoint::remove_if_there};
 
-/// The state of a file with `N` bytes before its checksum.
-pub(crate) enum Found<const N: usize> {
+/// A longer file is damaged. The largest is a list of ledger ids.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The state of a file, and its content without the checksum.
+pub(crate) enum Found<T> {
     Missing,
     Damaged,
-    Whole([u8; N]),
+    Whole(T),
 }
 
 /// Replaces the file with this content and its checksum. Blocking.
@@ -29,17 +32,19 @@ pub(crate) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<(
     disk.sync_dir()
 }
 
-/// Reads the file and checks it. Blocking.
-pub(crate) fn read<const N: usize>(disk: &dyn Disk, name: &str) -> io::Result<Found<N>> {
+/// Reads the file and checks it. Content of a length that does not fit `T` is damaged. Blocking.
+pub(crate) fn read<T: TryFrom<Vec<u8>>>(disk: &dyn Disk, name: &str) -> io::Result<Found<T>> {
     if !disk.list()?.iter().any(|found| found == name) {
         return Ok(Found::Missing);
     }
-    let mut bytes = vec![0u8; N + size_of::<u32>()];
-    let got = disk.open(name, OpenMode::Read)?.read_at(&mut bytes, 0)?;
-    Ok(match bytes.first_chunk::<N>() {
-        Some(content) if with_checksum(content) == bytes[..got] => Found::Whole(*content),
-        _ => Found::Damaged,
-    })
+    let file = disk.open(name, OpenMode::Read)?;
+    let mut bytes = vec![0; file.len()?.min(FILE_BYTES_MAX) as usize];
+    let got = file.read_at(&mut bytes, 0)?;
+    let whole = bytes[..got]
+        .split_last_chunk()
+        .filter(|(content, sum)| crc32c(content).to_le_bytes() == **sum);
+    let content = whole.and_then(|(content, _)| T::try_from(content.to_vec()).ok());
+    Ok(content.map_or(Found::Damaged, Found::Whole))
 }
 
 fn with_checksum(content: &[u8]) -> Vec<u8> {

@@ -20,7 +20,7 @@ pub(crate) fn note(disk: &dyn Disk, restore: [u8; 16], revision: Revision) -> io
 
 /// The saved revision of the store that this cluster record describes, or 0 if none was saved. Blocking.
 pub(crate) fn noted(disk: &dyn Disk, cluster: &Cluster) -> io::Result<Revision> {
-    Ok(match small_file::read::<BYTES>(disk, NAME)? {
+    Ok(match small_file::read::<[u8; BYTES]>(disk, NAME)? {
         Found::Whole(bytes) if bytes[..16] == cluster.restore => {
             Revision((&bytes[16..]).get_i64_le())
         }

@@ -18,9 +18,13 @@ use geminga_proto::{
     Feature,
     ids::{EntryId, Incarnation, LedgerId, generation_base_64},
 };
-use geminga_runtime::disk::{Disk, OpenMode};
+use geminga_runtime::disk::Disk;
 
-use crate::{journal::format::crc32c, small_file, state::BookieState, store_changes};
+use crate::{
+    small_file::{self, Found},
+    state::BookieState,
+    store_changes,
+};
 
 /// Ledger ids, and a checksum.
 const NAME: &str = "store-unconfirmed";
@@ -47,14 +51,10 @@ pub(crate) fn save(shared: &BookieState) -> io::Result<()> {
 
 /// The saved unconfirmed ledgers, or none if the file is damaged. Blocking.
 pub(crate) fn saved(disk: &dyn Disk) -> io::Result<Vec<LedgerId>> {
-    if !disk.list()?.iter().any(|name| name == NAME) {
+    let Found::Whole(bytes) = small_file::read::<Vec<u8>>(disk, NAME)? else {
         return Ok(Vec::new());
-    }
-    let file = disk.open(NAME, OpenMode::Read)?;
-    let mut bytes = vec![0; file.len()? as usize];
-    file.read_at(&mut bytes, 0)?;
-    let whole = bytes.split_last_chunk().filter(|(ids, sum)| crc32c(ids).to_le_bytes() == **sum);
-    let ids = whole.map_or(&[][..], |(ids, _)| ids).as_chunks().0;
+    };
+    let ids = bytes.as_chunks().0;
     Ok(ids.iter().map(|id| LedgerId(u64::from_le_bytes(*id))).collect())
 }
 

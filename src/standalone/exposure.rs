@@ -13,7 +13,7 @@ use geminga_runtime::{
     secret::{Secret, unguessable},
 };
 
-use super::StartError;
+use super::{BOOKIES, StartError};
 
 const ADMIN_TOKEN: &str = "admin-token";
 const ENCRYPTION_KEY: &str = "encryption-key";
@@ -27,7 +27,7 @@ pub(super) fn settle(
 ) -> Result<(), StartError> {
     let unusable = |source| StartError::Directory { directory: directory.to_owned(), source };
     // A copy or a restore may have opened them to others.
-    for name in [ADMIN_TOKEN, ENCRYPTION_KEY, "bookies"] {
+    for name in [ADMIN_TOKEN, ENCRYPTION_KEY, BOOKIES] {
         private::restrict(&directory.join(name));
     }
     let is_open_container = broker.dev_container.is_some()
@@ -103,7 +103,7 @@ mod tests {
     fn a_start_closes_the_secrets_and_messages_of_an_existing_directory_to_others() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().unwrap();
-        let paths = [ADMIN_TOKEN, ENCRYPTION_KEY, "bookies"].map(|it| directory.path().join(it));
+        let paths = [ADMIN_TOKEN, ENCRYPTION_KEY, BOOKIES].map(|it| directory.path().join(it));
         fs::write(&paths[0], "token").unwrap();
         fs::write(&paths[1], "key").unwrap();
         fs::create_dir(&paths[2]).unwrap();

@@ -214,7 +214,7 @@ impl BrokerCore {
         let catalog = catalog.under(lease_status.clone()).beside(metadata_cache.clone());
         let peers = PeerConnections::new(&config, relay_key);
         // With an embedded store, clients have no other broker at which to repeat a request.
-        let pause_min = updates.is_some().then_some(config.limits.stale_after);
+        let pause_min = updates.is_some().then_some(config.limits.pause_min);
         let failover_pause = geminga_ownership::presence::failover_pause(config.heartbeat());
         let absences = BrokerAbsences::new(pause_min, failover_pause, metrics.absences.clone());
         tasks.spawn("pause detector", Arc::clone(&absences).stay_awake());

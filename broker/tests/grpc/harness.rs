@@ -112,14 +112,14 @@ pub(crate) struct Settings {
 }
 
 thread_local! {
-    /// The `stale_after` of the brokers that this thread's test starts. They share the thread with it, so on a busy machine its
+    /// The `pause_min` of the brokers that this thread's test starts. They share the thread with it, so on a busy machine its
     /// own computing would count as a pause, which closes all connections (O9).
-    static BROKERS_STALE_AFTER: Cell<Duration> = const { Cell::new(TIMEOUT.saturating_mul(10)) };
+    static PAUSE_MIN: Cell<Duration> = const { Cell::new(TIMEOUT.saturating_mul(10)) };
 }
 
-/// For a test of pauses, late requests or broken links: the brokers that it starts from now on have the product's `stale_after`.
-pub(crate) fn notice_absences() {
-    BROKERS_STALE_AFTER.set(STALE_AFTER);
+/// For a test that pauses its brokers by blocking the thread: those that it starts from now on notice that.
+pub(crate) fn notice_pauses() {
+    PAUSE_MIN.set(STALE_AFTER);
 }
 
 /// The product's timeouts, except that a writer outlasts every outage of a test, and a close waits for all copies.
@@ -211,7 +211,7 @@ impl Cluster {
         change: impl FnOnce(&mut Settings),
     ) -> (Broker, Tasks) {
         let mut broker = BrokerConfig::new(name, SocketAddr::from(([127, 0, 0, 1], 0)));
-        broker.limits.stale_after = BROKERS_STALE_AFTER.get();
+        broker.limits.pause_min = PAUSE_MIN.get();
         let managed =
             ManagedLedgerConfig { generation: self.generation, ..ManagedLedgerConfig::default() };
         let (ledgers, clock) = (ledger_config(), Arc::new(SystemClock));

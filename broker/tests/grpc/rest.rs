@@ -8,7 +8,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::harness::{Cluster, Settings, batch, notice_absences};
+use crate::harness::{Cluster, Settings, batch};
 
 const MESSAGES: &str = "/v1/topics/public/default/orders/messages";
 const SUB: &str = "/v1/topics/public/default/orders/subscriptions/work";
@@ -384,7 +384,6 @@ async fn the_documentation_lists_every_path() {
 
 #[tokio::test]
 async fn a_publish_whose_client_has_hung_up_is_neither_stored_nor_confirmed() {
-    notice_absences();
     let cluster = Cluster::start().await;
     shared_subscription(&cluster).await;
     let (address, path) = (cluster.broker().address(), format!("{MESSAGES}?key=k"));

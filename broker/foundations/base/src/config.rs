@@ -242,6 +242,8 @@ pub struct BrokerLimits {
     pub unary_deadline: Duration,
     /// A client may have given up a request that has waited this long, and repeated it elsewhere (O9).
     pub stale_after: Duration,
+    /// A broker that did not run for this long resets its connections (O9).
+    pub pause_min: Duration,
     /// Time for which a complete transaction's outcome is kept (TX7).
     pub transaction_outcomes_kept: Duration,
     /// A transaction coordinator writes a snapshot after this many bytes of records, plus twice the size of its last one.
@@ -396,6 +398,7 @@ impl Default for BrokerLimits {
             busy_after: Duration::from_secs(2),
             unary_deadline: Duration::from_secs(30),
             stale_after: Duration::from_secs(4),
+            pause_min: Duration::from_secs(4),
             transaction_outcomes_kept: Duration::from_secs(15 * 60),
             coordinator_snapshot_bytes: MIB,
             keepalive_interval: Duration::from_secs(20),

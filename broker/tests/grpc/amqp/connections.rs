@@ -15,7 +15,7 @@ use tokio::{
 use super::*;
 use crate::{
     access::{ADMIN_TOKEN, on},
-    harness::{STALE_AFTER, notice_absences},
+    harness::{STALE_AFTER, notice_pauses},
 };
 
 #[tokio::test]
@@ -343,7 +343,7 @@ async fn publish_without_bookies(bytes: usize) {
 
 #[tokio::test]
 async fn a_purge_that_was_given_up_in_a_short_pause_deletes_nothing() {
-    notice_absences();
+    notice_pauses();
     let (cluster, mut wire) = start().await;
     wire.ok(1, &queue("q")).await;
     wire.ok(1, &ConfirmSelect::default()).await;

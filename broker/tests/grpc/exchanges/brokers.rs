@@ -20,9 +20,7 @@ use super::{
     NAMESPACE, binding, bodies, code, connect, direct, durable, exclusive, message, numbers,
     publish, publish_numbers, receive,
 };
-use crate::harness::{
-    Cluster, Pair, SHORT_LEASE, STALE_AFTER, TIMEOUT, eventually, notice_absences,
-};
+use crate::harness::{Cluster, Pair, SHORT_LEASE, STALE_AFTER, TIMEOUT, eventually, notice_pauses};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_published_at_the_other_broker_follows_each_answered_change_and_keeps_its_order() {
@@ -211,7 +209,7 @@ async fn a_publisher_does_not_wait_a_lease_for_an_exclusive_queue_whose_broker_i
 
 #[tokio::test]
 async fn a_routed_message_outlives_a_pause_only_if_its_publisher_will_not_repeat_it() {
-    notice_absences();
+    notice_pauses();
     let cluster = Cluster::start_with(|config| config.lease_ttl = TIMEOUT).await;
     let host = connect(cluster.broker()).await;
     host.declare_queue(durable("q", &[])).await.expect("declared");

@@ -9,11 +9,10 @@ use super::{
     },
     *,
 };
-use crate::harness::{Cluster, STALE_AFTER, eventually, notice_absences};
+use crate::harness::{Cluster, STALE_AFTER, eventually, notice_pauses};
 
 #[tokio::test]
 async fn a_late_end_or_init_on_a_connection_that_the_producer_has_left_changes_nothing() {
-    notice_absences();
     let cluster = Cluster::start_with(listens).await;
     let mut late_init = Wire::to(cluster.broker()).await;
     assert_eq!(late_init.create("t", 1, &[]).await, Code::NONE);
@@ -34,7 +33,6 @@ async fn a_late_end_or_init_on_a_connection_that_the_producer_has_left_changes_n
 
 #[tokio::test]
 async fn a_batch_that_waits_for_its_partition_is_dropped_when_its_client_has_given_up() {
-    notice_absences();
     let (mut cluster, mut wire) = started(&[]).await;
     assert_eq!(wire.produce("t", 0, plain(&["before"])).await, (Code::NONE, 0));
     cluster.kill().await;
@@ -54,7 +52,6 @@ async fn a_batch_that_waits_for_its_partition_is_dropped_when_its_client_has_giv
 
 #[tokio::test]
 async fn batches_without_acks_are_stored_however_long_ago_their_client_has_left() {
-    notice_absences();
     /// More than a connection reads ahead.
     const BATCHES: i64 = 200;
     let (cluster, mut wire) = started(&[]).await;
@@ -78,7 +75,7 @@ async fn batches_without_acks_are_stored_however_long_ago_their_client_has_left(
 
 #[tokio::test]
 async fn a_request_that_was_given_up_in_a_pause_too_short_for_an_absence_changes_nothing() {
-    notice_absences();
+    notice_pauses();
     let (cluster, mut late_batch) = started(&[]).await;
     let mut producer = Transactional::init(cluster.broker(), "id").await;
     producer.send(&["debit"]).await;

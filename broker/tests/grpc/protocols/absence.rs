@@ -3,12 +3,12 @@
 use geminga_proto::admin::v1::{DescribeClusterRequest, DrainBrokerRequest};
 
 use super::*;
-use crate::harness::{STALE_AFTER, eventually, notice_absences, reason};
+use crate::harness::{STALE_AFTER, eventually, notice_pauses, reason};
 
 pub(super) async fn a_request_that_waited_while_its_broker_was_paused_changes_nothing<
     A: Adapter,
 >() {
-    notice_absences();
+    notice_pauses();
     let cluster = one_broker::<A>(|config| config.lease_ttl = TIMEOUT).await;
     let publish = async |value| {
         let mut client = admin::<A>(cluster.broker()).await;
@@ -26,7 +26,6 @@ pub(super) async fn a_request_that_waited_while_its_broker_was_paused_changes_no
 }
 
 pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_returns<A: Adapter>() {
-    notice_absences();
     let settings = |config: &mut BrokerConfig| configure::<A>(config, |_| {});
     let cluster = Cluster::start_with(settings).await;
     A::prepare(&cluster).await;
@@ -72,7 +71,6 @@ pub(super) async fn a_broker_without_the_store_steps_aside_for_another_and_retur
 
 #[tokio::test]
 async fn a_drained_broker_is_ready_while_the_only_other_one_has_stepped_aside() {
-    notice_absences();
     let cluster = Cluster::start().await;
     let (store, operator) = (cluster.own_store(), cluster.client().await);
     let _cut = cluster.broker_behind("cut", &store, |_| {}).await;

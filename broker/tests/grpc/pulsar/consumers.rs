@@ -7,7 +7,7 @@ use geminga_proto::{
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::harness::{STALE_AFTER, notice_absences};
+use crate::harness::{STALE_AFTER, notice_pauses};
 
 /// The entries 0 (four messages), 4 (four), 8 and 9. Returns their ledger.
 async fn four_entries(wire: &mut Wire) -> i64 {
@@ -543,7 +543,7 @@ async fn a_non_durable_consumer_starts_over_after_a_crash_and_gets_its_nacks_aft
 
 #[tokio::test]
 async fn a_seek_and_a_send_that_were_given_up_in_a_short_pause_change_nothing() {
-    notice_absences();
+    notice_pauses();
     let (cluster, mut late) = start().await;
     let ledger = four_entries(&mut late).await;
     let shared = consumer(0, "t", Sharing::Shared);
@@ -566,7 +566,7 @@ async fn a_seek_and_a_send_that_were_given_up_in_a_short_pause_change_nothing() 
 
 #[tokio::test]
 async fn a_consumer_that_hangs_up_in_a_short_pause_leaves_without_a_grace_period() {
-    notice_absences();
+    notice_pauses();
     let cluster = Cluster::start_with(|config| {
         listens(config);
         config.limits.consumer_grace = Duration::from_secs(3_600);

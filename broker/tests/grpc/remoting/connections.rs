@@ -21,7 +21,7 @@ use tokio::{
 use super::{NEW_JAVA, Remote, listening, started};
 use crate::{
     access::{ADMIN_TOKEN, on},
-    harness::{Cluster, TIMEOUT, eventually, notice_absences},
+    harness::{Cluster, TIMEOUT, eventually},
 };
 
 fn route(topic: &str) -> Command {
@@ -195,7 +195,6 @@ async fn a_stopping_broker_sends_an_empty_frame_to_the_clients_that_notice_no_cl
 
 #[tokio::test]
 async fn of_the_sends_that_cross_a_brokers_close_only_the_one_way_ones_are_stored() {
-    notice_absences();
     let (mut cluster, mut remote) = started().await;
     let send = Command::new(code::SEND_MESSAGE_V2).with("b", "t").with("e", 0).with_body("x");
     remote.ok(send.clone()).await;

@@ -21,7 +21,7 @@ use tokio::{
 use super::{Remote, TOPIC, listening, started};
 use crate::{
     access::on,
-    harness::{Client, Cluster, Pair, TIMEOUT, eventually, notice_absences, refused},
+    harness::{Client, Cluster, Pair, TIMEOUT, eventually, refused},
     messages::{message, receive_all, subscribed},
 };
 
@@ -175,7 +175,6 @@ async fn a_compressed_body_is_stored_plain_and_a_bad_send_fails_alone() {
 
 #[tokio::test]
 async fn a_one_way_send_waits_for_the_rate_beyond_its_connection_and_a_refused_one_is_counted() {
-    notice_absences();
     let (cluster, mut remote) = started().await;
     let client = cluster.client().await;
     let set_rate = async |bytes: u64| {
