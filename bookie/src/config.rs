@@ -13,6 +13,8 @@ pub struct BookieConfig {
     pub address: String,
     /// The failure domain. Replacements are chosen so that copies span as many zones as possible (EC6). Empty if unknown.
     pub zone: String,
+    /// The machine, a failure domain below the zone. Empty: a machine of its own.
+    pub node: String,
     /// Whether the process also runs auto-recovery. The other bookies leave it a share of the repairs (A2).
     pub runs_auto_recovery: bool,
     /// Registers as draining, so that the bookie is no longer chosen for ensembles (EC6).
@@ -127,6 +129,7 @@ impl Default for BookieConfig {
             id: "bookie-0".to_owned(),
             address: "127.0.0.1:8660".to_owned(),
             zone: String::new(),
+            node: String::new(),
             runs_auto_recovery: true,
             draining: false,
             journal_file_bytes: 64 << 20,

@@ -57,6 +57,8 @@ fn status(disks: &Disks, instance: [u8; 16], drains: bool) -> wire::Available {
         disk_free_bytes,
         disk_total_bytes,
         zone: shared.config.zone.clone(),
+        node: shared.config.node.clone(),
+        ledgers_misplaced: 0,
         repairs_nothing: !shared.config.runs_auto_recovery,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: geminga_proto::FEATURE_LEVEL,

@@ -3,8 +3,22 @@
 # Both store every message on three bookies and acknowledge after two have synced. Values below or on the command line override the preset.
 preset: dev
 
-# Enables TLS on every connection and requires a grant for every client. Migrate a running cluster in steps, with `tls` and `auth`.
+# Enables TLS on every connection and requires a grant for every client. The operator changes a running cluster in stages.
 secure: false
+
+# Stops the brokers and then the bookies, and keeps their volumes. etcd keeps running.
+stopped: false
+
+# The Kubernetes namespaces whose teams may create a GemingaAccess, with the most that it may grant (docs/operate/kubernetes-applications.md):
+#   shop: {scopes: [acme/shop], roles: [publish, consume]}
+clientNamespaces: {}
+
+# The operator's service account, which gets the rights that it needs in `clientNamespaces`.
+operator:
+  # Its namespace; empty: networkPolicy.operatorNamespace, or the release's.
+  namespace: ""
+  # Its name, which is that of the operator's release.
+  serviceAccount: geminga-operator
 
 # Certificates come from cert-manager (issuerRef), your own Secrets (brokerSecret, bookieSecret), or else a CA that a Job creates once.
 tls:
@@ -31,6 +45,12 @@ auth: {}
 
 # Name of the GemingaCluster, and the first part of every other name; empty: the release's. At most 40 characters.
 fullnameOverride: ""
+
+# Labels of every object of the release, and of its pods.
+commonLabels: {}
+
+# Annotations of every object of the release, and of its pods.
+commonAnnotations: {}
 
 # Image of brokers, bookies and the pod of `helm test`.
 image:
@@ -61,7 +81,7 @@ etcd:
   podTemplate: {}
   # The etcd of preset=production: three members on three nodes, with TLS (docs/operate/kubernetes-etcd.md). Its image is bundled.image.
   production:
-    # The volume of each member. It cannot be changed, and stays when the release is uninstalled.
+    # The volume of each member. It can grow, and stays when the release is uninstalled.
     storage:
       # Such as 16Gi.
       size: 16Gi
@@ -86,7 +106,7 @@ etcd:
       tag: v3.7.2
       # Always, IfNotPresent or Never.
       pullPolicy: IfNotPresent
-    # Its volume. It cannot be changed, and stays when the release is uninstalled.
+    # Its volume. It can grow, and stays when the release is uninstalled.
     storage:
       # Such as 4Gi.
       size: 4Gi

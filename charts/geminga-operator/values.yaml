@@ -4,6 +4,12 @@ replicas: 2
 # Name of the Deployment, its account and its roles; empty: the release's.
 fullnameOverride: ""
 
+# Labels of every object of the release, and of its pods.
+commonLabels: {}
+
+# Annotations of every object of the release, and of its pods.
+commonAnnotations: {}
+
 # The operator runs from the Geminga image.
 image:
   # Registry and name.
@@ -75,6 +81,13 @@ podMonitor:
   # Scrape interval.
   interval: 30s
   # More labels of the PodMonitor, if your Prometheus selects by them.
+  labels: {}
+
+# Alerts for a stalled object and an absent operator, as a PrometheusRule. They read what `podMonitor` collects.
+prometheusRule:
+  # Needs the Prometheus operator's CRDs.
+  enabled: false
+  # More labels of the PrometheusRule, if your Prometheus selects by them.
   labels: {}
 
 # A NetworkPolicy that lets only probes and metrics scrapers reach the operator.

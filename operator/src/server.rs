@@ -87,6 +87,12 @@ pub struct ClusterFacts {
     pub under_replicated: u64,
     /// Incarnations of bookies that were declared lost.
     pub lost: u32,
+    /// Ledgers that have two replicas on one node.
+    pub misplaced: u64,
+    /// Segments that their owners cannot load.
+    pub unavailable: u64,
+    /// The name and error of one of them, and the next step.
+    pub unavailable_cause: String,
     /// The cluster's feature level.
     pub feature_level: u32,
     /// Every bookie that has a cookie or is registered.
@@ -99,6 +105,8 @@ pub struct ClusterFacts {
 pub struct BookieFacts {
     /// Its id: the name of its pod.
     pub id: String,
+    /// The node that it runs on; empty if it does not say.
+    pub node: String,
     /// It holds its lease.
     pub registered: bool,
     /// It is registered but takes no new ledgers, as when its disk is full.
@@ -362,6 +370,9 @@ impl Server for AdminServer {
             id: cluster.id,
             under_replicated: cluster.ledgers_under_replicated,
             lost: cluster.incarnations_lost,
+            misplaced: cluster.ledgers_misplaced,
+            unavailable: cluster.segments_unavailable,
+            unavailable_cause: cluster.unavailable_cause,
             feature_level: cluster.feature_level,
             bookies,
         })
@@ -617,6 +628,7 @@ fn is_not_found(reason: ServerReason) -> bool {
 fn facts(bookie: pb::Bookie) -> BookieFacts {
     BookieFacts {
         id: bookie.id,
+        node: bookie.node,
         registered: bookie.registered,
         read_only: bookie.registered && !bookie.writable,
         limbo: bookie.limbo,

@@ -196,6 +196,9 @@ fn fields_of_the_kinds_are_in_the_values_schema_as_their_definitions_have_them()
     for part in parts.into_iter().chain(["maintenance", "tiering", "backup", "policies", "auth"]) {
         values[part] = of_values(&cluster["properties"][part]);
     }
+    for part in ["stopped", "clientNamespaces"] {
+        values[part] = of_values(&cluster["properties"][part]);
+    }
     values["featureLevelMax"]["minimum"] = json!(0); // the chart's default: no hold
     values["ipFamilies"] = of_values(&cluster["properties"]["ipFamilies"]);
     as_role_values(&mut values["brokers"]);

@@ -159,6 +159,8 @@ features! {
     OperateRole = 18,
     /// Every version refuses the directory of a disk that its bookie has given up.
     LostDisks = 18,
+    /// The jumps of brokers' clocks are stored.
+    ClockJumps = 18,
 }
 
 #[cfg(test)]

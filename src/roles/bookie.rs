@@ -197,6 +197,7 @@ fn bookie_config(
         id: id.to_owned(),
         address: geminga_broker::config::without_wildcard(&advertised),
         zone: settings.text("bookie.zone").unwrap_or_default().to_owned(),
+        node: settings.text("bookie.node").unwrap_or_default().to_owned(),
         lease_ttl: settings.time("metadata.lease_ttl_ms")?,
         take_new_incarnation: settings.parse("bookie.take_new_incarnation")?,
         disk_lost_after: settings.time("bookie.disk_lost_after_ms")?,

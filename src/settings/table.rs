@@ -344,6 +344,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Failure domain, such as a rack or an availability zone; replicas are spread over zones. Empty: unknown",
     ),
     setting(
+        "bookie.node",
+        Bookie,
+        "",
+        "The machine that the bookie runs on; two replicas share a node only if no other is available. Empty: a machine of its own",
+    ),
+    setting(
         "bookie.take_new_incarnation",
         Bookie,
         "false",

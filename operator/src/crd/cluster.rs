@@ -96,6 +96,12 @@ pub struct GemingaClusterSpec {
     /// Authentication and authorization; absent: everybody may do everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthSpec>,
+    /// Stops the brokers and then the bookies, and keeps their volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+    /// The Kubernetes namespaces in which a GemingaAccess may name this cluster, each with the most that it may be granted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub client_namespaces: BTreeMap<String, super::ClientNamespace>,
 }
 
 /// The connection to etcd.

@@ -53,7 +53,7 @@ pub enum Reason {
     ClusterChanged,
     /// The parent tenant, namespace or topic, or a schema that is referred to, does not exist yet.
     ParentNotFound,
-    /// It exists on the server with other parameters, which cannot be changed.
+    /// Another object declares the same resource, or it exists on the server with parameters that cannot be changed.
     Conflict,
     /// The schema is not compatible with its subject's versions; the message says which change breaks which reader.
     Incompatible,
@@ -85,6 +85,20 @@ pub enum Reason {
     OrderAtRisk,
     /// A mirror cannot copy everything; the message names the cause.
     MirrorFailing,
+    /// Clients cannot use some segments, because their brokers cannot load them; the message has the cause and the next step.
+    SegmentsUnavailable,
+    /// Replicas share a node, because too few nodes have a bookie.
+    SharedNode,
+    /// TLS or authentication is being turned on or off in stages; the message names the stage.
+    ChangingSecurity,
+    /// The cluster's pods are being stopped.
+    Stopping,
+    /// The cluster is stopped, and keeps its volumes.
+    Stopped,
+    /// Something that the spec refers to does not exist; the message names it.
+    ReferenceNotFound,
+    /// The cluster does not allow this namespace what the spec asks for.
+    NotAllowed,
     /// The object is being deleted.
     Deleting,
 }

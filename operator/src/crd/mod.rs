@@ -8,6 +8,7 @@
 
 mod access;
 mod amqp;
+mod client_access;
 mod cluster;
 mod conditions;
 mod connection;
@@ -38,6 +39,7 @@ pub use amqp::{
     AmqpBinding, AmqpBindingSpec, AmqpExchange, AmqpExchangeSpec, AmqpPolicy, AmqpPolicySpec,
     AmqpQueue, AmqpQueueSpec,
 };
+pub use client_access::ClientNamespace;
 pub use cluster::{
     BackupSpec, BrokerSpec, BrokerStatus, EtcdSpec, GemingaCluster, GemingaClusterSpec,
     GemingaClusterStatus, LedgerSpec, ServiceSpec, ServiceType, TieringSpec, ZoneStatus,

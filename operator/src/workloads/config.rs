@@ -82,7 +82,7 @@ fn owned(key: &str) -> Option<&'static str> {
         ("kafka" | "pulsar" | "amqp", "addressing" | "namespace" | "listen" | "advertise")
         | ("rocketmq", "listen" | "advertise")
         | ("amqp", "management_listen") => "takes it from spec.listeners",
-        (_, "id" | "listen" | "advertise" | "health_listen" | "data_dir") => {
+        (_, "id" | "listen" | "advertise" | "health_listen" | "data_dir" | "node") => {
             "derives it from the pod"
         }
         ("broker", "zone") => "takes it from the pod's node if spec.brokers.zones is set",

@@ -90,6 +90,7 @@ fn register(bookie: &mut Bookie, value: Available) {
     bookie.incarnation = value.incarnation;
     bookie.address = value.address;
     bookie.zone = value.zone;
+    bookie.node = value.node;
     bookie.writable = value.writable;
     bookie.disk_slow = value.disk_slow;
     bookie.disk_stalled = value.disk_stalled;

@@ -118,6 +118,7 @@ pub(crate) async fn describe(
         advice,
         backup_at_ms,
         balance,
+        ..Cluster::default()
     })
 }
 

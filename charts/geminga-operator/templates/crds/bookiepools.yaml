@@ -205,6 +205,13 @@ spec:
                       - SegmentsNeverShrink
                       - OrderAtRisk
                       - MirrorFailing
+                      - SegmentsUnavailable
+                      - SharedNode
+                      - ChangingSecurity
+                      - Stopping
+                      - Stopped
+                      - ReferenceNotFound
+                      - NotAllowed
                       - Deleting
                       type: string
                     status:

@@ -301,6 +301,34 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+              clientNamespaces:
+                additionalProperties:
+                  description: The most that the applications of a Kubernetes namespace may be granted.
+                  properties:
+                    roles:
+                      description: "The roles that they may have; absent: view, publish, consume and declare."
+                      items:
+                        pattern: ^(view|publish|consume|declare|manage)$
+                        type: string
+                      maxItems: 8
+                      type: array
+                    scopes:
+                      description: >-
+                        The tenants (TENANT) and namespaces (TENANT/NS) within which their grants must
+                        lie.
+                      items:
+                        pattern: ^[A-Za-z0-9._~-]{1,200}(/[A-Za-z0-9._~-]{1,200})?$
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                  required:
+                  - scopes
+                  type: object
+                description: >-
+                  The Kubernetes namespaces in which a GemingaAccess may name this cluster, each
+                  with the most that it may be granted.
+                type: object
               etcd:
                 description: The metadata store.
                 properties:
@@ -1311,6 +1339,9 @@ spec:
                   rule: >-
                     self.type != 'ClusterIP' || !(has(self.externalTrafficPolicy) ||
                     has(self.nodePort))
+              stopped:
+                description: Stops the brokers and then the bookies, and keeps their volumes.
+                type: boolean
               tiering:
                 description: "Object storage for cold data; absent: none."
                 nullable: true
@@ -1481,6 +1512,13 @@ spec:
                       - SegmentsNeverShrink
                       - OrderAtRisk
                       - MirrorFailing
+                      - SegmentsUnavailable
+                      - SharedNode
+                      - ChangingSecurity
+                      - Stopping
+                      - Stopped
+                      - ReferenceNotFound
+                      - NotAllowed
                       - Deleting
                       type: string
                     status:

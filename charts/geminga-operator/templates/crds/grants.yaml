@@ -152,6 +152,13 @@ spec:
                       - SegmentsNeverShrink
                       - OrderAtRisk
                       - MirrorFailing
+                      - SegmentsUnavailable
+                      - SharedNode
+                      - ChangingSecurity
+                      - Stopping
+                      - Stopped
+                      - ReferenceNotFound
+                      - NotAllowed
                       - Deleting
                       type: string
                     status:

@@ -412,6 +412,13 @@ spec:
                       - SegmentsNeverShrink
                       - OrderAtRisk
                       - MirrorFailing
+                      - SegmentsUnavailable
+                      - SharedNode
+                      - ChangingSecurity
+                      - Stopping
+                      - Stopped
+                      - ReferenceNotFound
+                      - NotAllowed
                       - Deleting
                       type: string
                     status:

@@ -158,6 +158,7 @@ impl BrokerRegistrar {
             lacks_bookies,
             unheard_by,
             zone: self.me.zone.clone(),
+            ..Broker::default()
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {
