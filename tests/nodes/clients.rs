@@ -67,8 +67,37 @@ pub(crate) fn kafka_python() -> String {
 }
 
 /// A topic name that no earlier run on this cluster has used.
-fn new_topic(prefix: &str) -> String {
+pub(crate) fn new_topic(prefix: &str) -> String {
     format!("{prefix}-{:08x}", Random::from_os().below(1 << 32))
+}
+
+/// The CA of a secure release, and an administrator's token.
+pub(crate) struct Credentials {
+    ca: String,
+    token: String,
+}
+
+impl Credentials {
+    pub(crate) fn of(kubernetes: &Kubernetes) -> Self {
+        let ca = kubernetes.object(NAMESPACE, &["configmap", "demo-ca"]);
+        let account = "geminga-cluster-admin";
+        let token =
+            ["-n", NAMESPACE, "create", "token", account, "--audience=geminga", "--duration=6h"];
+        Self {
+            ca: ca["data"]["ca.crt"].as_str().expect("a CA").to_owned(),
+            token: kubernetes.kubectl(&token).trim().to_owned(),
+        }
+    }
+
+    /// A client of the brokers' Service.
+    pub(crate) async fn client(&self, kubernetes: &Kubernetes) -> Client {
+        let service = kubernetes.object(NAMESPACE, &["service", "demo-broker"]);
+        let address = service["spec"]["clusterIP"].as_str().expect("an address");
+        let builder = Client::builder().server(format!("https://{address}:8650"));
+        let builder = builder.server_name("demo-broker.messaging.svc").ca_pem(&self.ca);
+        let client = builder.token(&self.token).wait_for_server(TIMEOUT).build().await;
+        client.expect("a broker answers")
+    }
 }
 
 impl Clients {
@@ -82,20 +111,9 @@ impl Clients {
         });
         kubernetes.apply(NAMESPACE, &front.to_string());
         let folder = tempfile::tempdir().expect("a folder");
-        let (ca, ca_file) =
-            (kubernetes.object(NAMESPACE, &["configmap", "demo-ca"]), folder.path().join("ca.crt"));
-        fs::write(&ca_file, ca["data"]["ca.crt"].as_str().expect("a CA")).expect("written");
-        let account = "geminga-cluster-admin";
-        let token =
-            ["-n", NAMESPACE, "create", "token", account, "--audience=geminga", "--duration=6h"];
-        let token = kubernetes.kubectl(&token).trim().to_owned();
-
-        let service = kubernetes.object(NAMESPACE, &["service", "demo-broker"]);
-        let address = service["spec"]["clusterIP"].as_str().expect("an address");
-        let builder = Client::builder().server(format!("https://{address}:8650"));
-        let builder = builder.server_name("demo-broker.messaging.svc").ca_file(&ca_file);
-        let client = builder.token(&token).wait_for_server(TIMEOUT).build().await;
-        let client = client.expect("a broker answers");
+        let (credentials, ca_file) = (Credentials::of(kubernetes), folder.path().join("ca.crt"));
+        fs::write(&ca_file, &credentials.ca).expect("written");
+        let client = credentials.client(kubernetes).await;
         let native = Load::with_interval(client.clone(), &new_topic("native"), 4, INTERVAL).await;
 
         let mut process = Command::new(kafka_python())
@@ -103,7 +121,7 @@ impl Clients {
             .arg(format!("{KAFKA_HOST}:9092"))
             .arg(&ca_file)
             .arg(new_topic("kafka"))
-            .env("KAFKA_TOKEN", &token)
+            .env("KAFKA_TOKEN", &credentials.token)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

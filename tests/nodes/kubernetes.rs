@@ -10,10 +10,13 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{harness::within, release::Step};
+use crate::{
+    harness::within,
+    steps::{self, Step},
+};
 
 /// The time that a step may take before the test fails. Two verified drains take about four minutes.
-const TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of nodes.
 pub(crate) const NODES: u32 = 3;
 /// Set for the run of a test in the cluster's network.
@@ -37,7 +40,7 @@ impl Kubernetes {
         if env::var_os(INSIDE).is_some() {
             return Some(Self(()));
         }
-        let steps = selected_steps();
+        let steps = steps::selected();
         if steps.as_ref().is_none_or(|steps| steps.split(',').next().map(str::trim) == Some("up")) {
             // A test that was killed may have left a cluster, and the machine may have changed since.
             let down = cluster(&["down"]).status().expect("the script runs");
@@ -46,11 +49,10 @@ impl Kubernetes {
             script(&["up", &NODES.to_string()]);
             step.end("");
         }
-        let thread = thread::current();
-        let test = thread.name().filter(|name| *name != "main").expect("a thread for each test");
+        let test = steps::test_name();
         let status = cluster(&["run"])
             .arg(env::current_exe().expect("the test's path"))
-            .args([test, "--exact", "--nocapture"])
+            .args([test.as_str(), "--exact", "--nocapture"])
             .env(INSIDE, "1")
             .status()
             .expect("the script runs");
@@ -195,11 +197,6 @@ impl Drop for Kubernetes {
     }
 }
 
-/// The steps of the production story that `NODES_STEPS` names, separated by commas.
-pub(crate) fn selected_steps() -> Option<String> {
-    env::var("NODES_STEPS").ok()
-}
-
 fn cluster(args: &[&str]) -> Command {
     let mut command = Command::new(project().join("scripts/kubernetes/cluster"));
     command.args(args);
@@ -234,5 +231,5 @@ pub(crate) fn executable(folder: &Path) -> PathBuf {
 /// # Panics
 /// When it does not in time.
 pub(crate) async fn until<T>(condition: impl AsyncFnMut() -> Result<T, String>) -> T {
-    within(TIMEOUT, Duration::from_millis(500), condition).await
+    within(STEP_TIMEOUT, Duration::from_millis(500), condition).await
 }

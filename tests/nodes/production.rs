@@ -1,18 +1,17 @@
 //! The story of a secure production release, under load from a native and a Kafka client. Each node is a zone.
-//!
-//! `NODES_STEPS=up,images,install cargo nodes` runs only these steps, and leaves the cluster up. A later
-//! `NODES_STEPS=lose-zone cargo nodes` repeats one step on it. Every run checks the history of its own load.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use serde_json::Value;
 
 use crate::{
     clients::{Clients, KAFKA_HOST, kafka_python},
-    harness::Etcd,
-    kubernetes::{Kubernetes, NODES, executable, run, selected_steps, until},
-    release::{BOOKIES, CLUSTER, IMAGE, NAMESPACE, Step, commands_of, settled, shell, upgrade},
-    story::etcd_image,
+    kubernetes::{Kubernetes, NODES, run, until},
+    release::{
+        BOOKIES, CHART, CLUSTER, ETCD, IMAGE, MEMBERS, NAMESPACE, commands_of, load_images,
+        released, settled, shell, upgrade,
+    },
+    steps::{self, Step},
 };
 
 /// The whole story. The old chart has no etcd for production, so its release uses one that today's chart renders. A new release
@@ -24,28 +23,19 @@ const OLD_COMMIT: &str = "7e01a7a";
 const OLD_IMAGE: &str = "geminga:0.2.0";
 const OLD_TAG: &str = "--set=image.tag=0.2.0";
 const OLD_LEVEL: i64 = 9;
-const CHART: &str = "charts/geminga-cluster";
 const OPERATOR_CHART: &str = "charts/geminga-operator";
 const OPERATOR: &str = "geminga-operator";
 const ZONES: &str = "--set=zones={zone-1,zone-2,zone-3}";
-const ETCD: &str = "app.kubernetes.io/component=etcd";
 /// All nodes share this machine's cores.
 const SMALL: &str = "resources.requests.cpu=100m";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_production_release_is_upgraded_and_loses_a_disk_a_zone_and_an_etcd_member_but_no_message()
  {
-    let selected = selected_steps().unwrap_or_else(|| STEPS.to_owned());
-    let steps: Vec<&'static str> = selected
-        .split(',')
-        .map(|name| STEPS.split(',').find(|known| *known == name.trim()))
-        .collect::<Option<_>>()
-        .unwrap_or_else(|| {
-            panic!("NODES_STEPS={selected} has an unknown step; the steps are {STEPS}")
-        });
+    let steps = steps::to_run(STEPS, &[]);
     kafka_python();
     if steps.iter().any(|step| matches!(*step, "install-old" | "refuse-old-image")) {
-        old_release();
+        released(OLD_COMMIT);
     }
     let Some(kubernetes) = Kubernetes::enter() else { return };
     let mut clients: Option<Clients> = None;
@@ -80,11 +70,7 @@ async fn finish(clients: Option<Clients>) {
 
 async fn set_up(kubernetes: &Kubernetes, step: &str) {
     match step {
-        "images" => {
-            let folder = tempfile::tempdir().expect("a folder");
-            kubernetes.load(IMAGE, &executable(folder.path()));
-            kubernetes.load(&etcd_image(), Path::new(Etcd::binary()));
-        }
+        "images" => load_images(kubernetes),
         "install-old" => install_old(kubernetes).await,
         "install" => {
             release(kubernetes, OPERATOR, OPERATOR_CHART, &[]);
@@ -95,7 +81,8 @@ async fn set_up(kubernetes: &Kubernetes, step: &str) {
             kubernetes.helm(&["test", CLUSTER, "--namespace", NAMESPACE]);
             // As in the checklist, with the token of the broker's pod.
             let exec = ["-n", NAMESPACE, "exec", "deploy/demo-broker", "--", "geminga"];
-            let bench = ["bench", "e2e", "--rate=100", "--segments=6", "--duration=2s"];
+            let bench =
+                ["bench", "e2e", "--rate=100", "--segments=6", "--duration=2s", "--metrics", ""];
             kubernetes.kubectl(&[&exec[..], &bench[..]].concat());
             let job =
                 ["-n", NAMESPACE, "create", "job", "hourly", "--from=cronjob/demo-etcd-ha-job"];
@@ -188,14 +175,8 @@ fn old_values() -> Vec<String> {
     values
 }
 
-/// The folder with the charts and the executable of the old version.
-fn old_release() -> String {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kubernetes/released");
-    run(Command::new(script).arg(OLD_COMMIT)).trim().to_owned()
-}
-
 async fn install_old(kubernetes: &Kubernetes) {
-    let old = old_release();
+    let old = released(OLD_COMMIT);
     kubernetes.load(OLD_IMAGE, &Path::new(&old).join("geminga"));
     release(kubernetes, OPERATOR, &format!("{old}/{OPERATOR_CHART}"), &[OLD_TAG.to_owned()]);
     let only = "--show-only=templates/etcd-ha/*";
@@ -230,7 +211,7 @@ async fn is_whole(kubernetes: &Kubernetes) {
 async fn all_run(kubernetes: &Kubernetes, image: &str) {
     until(async || {
         let path = "jsonpath={.items[*].spec.containers[0].image}";
-        let get = ["-n", NAMESPACE, "get", "pods", "-l", "geminga.io/cluster=demo", "-o", path];
+        let get = ["-n", NAMESPACE, "get", "pods", "-l", MEMBERS, "-o", path];
         let images = kubernetes.kubectl(&get);
         let is_done = images.split(' ').all(|one| one == image);
         is_done.then_some(()).ok_or(images)
@@ -240,7 +221,7 @@ async fn all_run(kubernetes: &Kubernetes, image: &str) {
 
 /// The operator knows the level of a released tag. With another tag it learns the level from the first bookie that does not start.
 async fn refuse_old_image(kubernetes: &Kubernetes, clients: &mut Clients) {
-    kubernetes.load("geminga:unknown", &Path::new(&old_release()).join("geminga"));
+    kubernetes.load("geminga:unknown", &Path::new(&released(OLD_COMMIT)).join("geminga"));
     for tag in ["image.tag=0.2.0", "image.tag=unknown"] {
         upgrade(kubernetes, CLUSTER, CHART, &[tag]);
         until(async || {

@@ -1,21 +1,45 @@
 //! The two releases that docs/operate/kubernetes.md installs, and the operations on them.
 
-use std::time::{Duration, Instant};
+use std::{path::Path, process::Command};
 
 use serde_json::Value;
 
-use crate::kubernetes::{Kubernetes, run, until};
+use crate::{
+    harness::Etcd,
+    kubernetes::{Kubernetes, executable, run, until},
+};
 
 /// The namespace, and the name of the cluster's release.
 pub(crate) const NAMESPACE: &str = "messaging";
 pub(crate) const CLUSTER: &str = "demo";
+pub(crate) const CHART: &str = "charts/geminga-cluster";
 /// The image that the charts ask for, and its successor.
 pub(crate) const IMAGE: &str = concat!("geminga:", env!("CARGO_PKG_VERSION"));
 pub(crate) const NEXT_IMAGE: &str = "geminga:next";
 
+/// Labels of pods. The members are the brokers and the bookies.
+pub(crate) const MEMBERS: &str = "geminga.io/cluster=demo";
 pub(crate) const BROKERS: &str = "geminga.io/cluster=demo,app.kubernetes.io/component=broker";
 pub(crate) const BOOKIES: &str = "geminga.io/cluster=demo,app.kubernetes.io/component=bookie";
 pub(crate) const OPERATOR: &str = "app.kubernetes.io/name=geminga-operator";
+pub(crate) const ETCD: &str = "app.kubernetes.io/component=etcd";
+
+/// Loads the images that the charts ask for onto the nodes: Geminga's and etcd's.
+pub(crate) fn load_images(kubernetes: &Kubernetes) {
+    let folder = tempfile::tempdir().expect("a folder");
+    kubernetes.load(IMAGE, &executable(folder.path()));
+    let values = include_str!("../../charts/geminga-cluster/values.yaml");
+    let values: Value = serde_saphyr::from_str(values).expect("YAML");
+    let image = &values["etcd"]["bundled"]["image"];
+    let part = |name: &str| image[name].as_str().expect("text").to_owned();
+    kubernetes.load(&format!("{}:{}", part("repository"), part("tag")), Path::new(Etcd::binary()));
+}
+
+/// The folder with the charts and the executable of a released version. The first call builds it.
+pub(crate) fn released(commit: &str) -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kubernetes/released");
+    run(Command::new(script).arg(commit)).trim().to_owned()
+}
 
 /// The `sh` blocks of the section "Install", command by command.
 pub(crate) fn commands() -> Vec<String> {
@@ -51,7 +75,7 @@ pub(crate) fn shell(kubernetes: &Kubernetes, command: &str) -> String {
     run(&mut kubernetes.command("bash", &["-euo", "pipefail", "-c", command]))
 }
 
-fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
+pub(crate) fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     object["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == type_)
 }
 
@@ -88,21 +112,9 @@ pub(crate) fn pool(kubernetes: &Kubernetes) -> Value {
     kubernetes.object(NAMESPACE, &["bookiepool", "demo-main"])
 }
 
-/// A step of the test, printed with its time.
-pub(crate) struct Step {
-    name: &'static str,
-    begun: Instant,
-}
-
-impl Step {
-    pub(crate) fn begin(name: &'static str) -> Self {
-        println!("nodes: {name} ...");
-        Self { name, begun: Instant::now() }
-    }
-
-    pub(crate) fn end(self, more: &str) -> Duration {
-        let took = self.begun.elapsed();
-        println!("nodes: {:>6.1} s  {}  {more}", took.as_secs_f64(), self.name);
-        took
-    }
+/// The names of the bookies' volume claims.
+pub(crate) fn claims(kubernetes: &Kubernetes) -> Vec<String> {
+    let list = kubernetes.object(NAMESPACE, &["pvc", "-l", BOOKIES]);
+    let claims = list["items"].as_array().expect("a list").iter();
+    claims.map(|claim| claim["metadata"]["name"].as_str().expect("a name").to_owned()).collect()
 }

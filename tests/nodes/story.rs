@@ -10,31 +10,29 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    harness::{Etcd, Load, tool},
-    kubernetes::{Kubernetes, NODES, executable, run, selected_steps, until},
+    harness::{Load, tool},
+    kubernetes::{Kubernetes, NODES, executable, run, until},
     release::{
-        BOOKIES, BROKERS, CLUSTER, IMAGE, NAMESPACE, NEXT_IMAGE, OPERATOR, Step, commands, pool,
-        settled, shell, unsettled, upgrade,
+        BOOKIES, BROKERS, CHART, CLUSTER, MEMBERS, NAMESPACE, NEXT_IMAGE, OPERATOR, claims,
+        commands, load_images, pool, settled, shell, unsettled, upgrade,
     },
+    steps::{self, Step},
 };
 
-const CHART: &str = "charts/geminga-cluster";
 /// The image of the S3 server.
 const S3_IMAGE: &str = "localhost/versitygw:test";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_lives_through_everything_and_loses_nothing() {
-    if selected_steps().is_some() {
+    if steps::selected().is_some() {
         return; // it would end the cluster that those steps run on
     }
     let s3 = Path::new(tool("versitygw"));
     let Some(kubernetes) = Kubernetes::enter() else { return };
     let folder = tempfile::tempdir().expect("a folder");
     let step = Step::begin("images are brought to the nodes");
-    let geminga = executable(folder.path());
-    kubernetes.load(IMAGE, &geminga);
-    kubernetes.load(NEXT_IMAGE, &geminga);
-    kubernetes.load(&etcd_image(), Path::new(Etcd::binary()));
+    load_images(&kubernetes);
+    kubernetes.load(NEXT_IMAGE, &executable(folder.path()));
     kubernetes.load(S3_IMAGE, s3);
     step.end("");
 
@@ -222,11 +220,11 @@ impl Story {
                 .ok_or_else(|| format!("no drain is noted: {drains}"))
         })
         .await;
-        let claims = self.claims();
+        let volumes = claims(&self.kubernetes);
         assert_eq!(
-            claims.len(),
+            volumes.len(),
             5,
-            "no volume is deleted before the drain is verified: {claims:?}"
+            "no volume is deleted before the drain is verified: {volumes:?}"
         );
         self.kubernetes.kubectl(&[
             "-n",
@@ -242,7 +240,7 @@ impl Story {
         step.end(&format!("{}; {drains}", self.reported()));
         assert_eq!(self.kubernetes.pods(NAMESPACE, BOOKIES).len(), 3);
         until(async || {
-            let claims = self.claims();
+            let claims = claims(&self.kubernetes);
             (claims.len() == 3)
                 .then_some(())
                 .ok_or_else(|| format!("volumes of drained bookies: {claims:?}"))
@@ -296,12 +294,6 @@ impl Story {
         println!("{}", run(&mut self.kubernetes.command("geminga", &args)));
     }
 
-    fn claims(&self) -> Vec<String> {
-        let list = self.kubernetes.object(NAMESPACE, &["pvc", "-l", BOOKIES]);
-        let names = list["items"].as_array().expect("a list").iter();
-        names.map(|claim| claim["metadata"]["name"].as_str().expect("a name").to_owned()).collect()
-    }
-
     /// Replaces the bookies one at a time, then the brokers; clients see no error.
     async fn the_image_changes(&self) {
         self.scale("gemingacluster/demo", 2).await;
@@ -320,7 +312,7 @@ impl Story {
         step.end(&self.reported());
         let after: usize = self.loads.iter().map(Load::failed).sum();
         assert_eq!(after, before, "messages that clients had to handle");
-        let pods = self.kubernetes.object(NAMESPACE, &["pods", "-l", "geminga.io/cluster=demo"]);
+        let pods = self.kubernetes.object(NAMESPACE, &["pods", "-l", MEMBERS]);
         let items = pods["items"].as_array().expect("a list").iter();
         for pod in items.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
             assert_eq!(
@@ -391,28 +383,18 @@ impl Story {
         let step = Step::begin("helm uninstall, twice");
         kubernetes.helm(&["uninstall", CLUSTER, "--namespace", NAMESPACE, "--wait"]);
         until(async || {
-            let pods = kubernetes.pods(NAMESPACE, "geminga.io/cluster=demo");
+            let pods = kubernetes.pods(NAMESPACE, MEMBERS);
             pods.is_empty().then_some(()).ok_or_else(|| format!("{pods:?} stay"))
         })
         .await;
         kubernetes.helm(&["uninstall", "geminga-operator", "--namespace", NAMESPACE, "--wait"]);
-        let claims = kubernetes.object(NAMESPACE, &["pvc", "-l", BOOKIES]);
-        assert_eq!(claims["items"].as_array().map(Vec::len), Some(3), "volumes with data stay");
+        assert_eq!(claims(&kubernetes).len(), 3, "volumes with data stay");
         assert!(
             kubernetes.kubectl(&["get", "crd"]).contains("topics.geminga.io"),
             "definitions stay"
         );
         step.end("");
     }
-}
-
-/// Builds the etcd image that the chart names, and loads it onto the nodes under that name.
-pub(crate) fn etcd_image() -> String {
-    let values = include_str!("../../charts/geminga-cluster/values.yaml");
-    let values: Value = serde_saphyr::from_str(values).expect("YAML");
-    let image = &values["etcd"]["bundled"]["image"];
-    let part = |name: &str| image[name].as_str().expect("text").to_owned();
-    format!("{}:{}", part("repository"), part("tag"))
 }
 
 /// An S3 server with one bucket, and a Secret with its credentials for the brokers.
