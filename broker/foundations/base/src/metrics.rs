@@ -78,6 +78,7 @@ geminga_runtime::metrics! {
         pub consumers: Gauge = "geminga_broker_consumers", "Consumers attached";
         pub segments: Gauge = "geminga_broker_segments", "Segments that this broker serves";
         pub unloaded_segments: Gauge = "geminga_broker_unloaded_segments", "Segments of this broker that are not in memory";
+        pub unavailable_segments: Gauge = "geminga_broker_unavailable_segments", "Segments that this broker has been failing to load for 10 s or longer";
         pub segment_load_duration: Histogram = "geminga_broker_segment_load_duration" in Seconds,
             "Segment load time, from the first request until the segment is served", seconds();
         pub backlog: BacklogGauge = "geminga_broker_subscription_backlog", "Messages not settled";

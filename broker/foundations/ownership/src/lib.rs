@@ -10,6 +10,7 @@
 //! lease_status confirms them in time, or marks them as provisional (O3)
 //! turns       limits concurrent segment loads; memory: charges loaded segments to tenants
 //! unload      removes segments from memory; unloaded: their summaries, and the times of their next loads
+//! unavailable the segments whose loads keep failing (pure); load_retries loads them again, and reports them
 //! align       gives segments the role of their namespace in a mirror (SB2)
 //! clients     tells a segment's log that it has clients, so that its ledgers stay open
 //! cut_off     decides when a broker that is cut off steps aside (pure); step_aside carries that out (O8)
@@ -37,6 +38,7 @@ mod find;
 mod invalid_sends;
 mod key_state;
 mod lease_status;
+mod load_retries;
 mod members;
 mod memory;
 mod moves;
@@ -53,6 +55,7 @@ mod step_aside;
 mod stuck_gauge;
 mod summary;
 mod turns;
+mod unavailable;
 mod unload;
 mod unloaded;
 mod unordered;
@@ -96,6 +99,7 @@ use self::{
     placement::Verdict,
     registry::{Registry, Turn},
     turns::Turns,
+    unavailable::PendingLoads,
 };
 pub use self::{
     clients::PRODUCER_COUNTS_FOR,
@@ -183,6 +187,7 @@ struct Inner {
     registry: Registry,
     memory: SegmentMemory,
     unloaded: UnloadedSegments,
+    pending_loads: Mutex<PendingLoads>,
     confirmed: Confirmed,
     /// Bundles on their way to another broker, with that broker.
     leaving: GlobalRwLock<BTreeMap<Bundle, ClusterMember>>,
@@ -254,6 +259,7 @@ impl Ownership {
             registry: Registry::default(),
             memory: SegmentMemory::new(bytes_max),
             unloaded: UnloadedSegments::default(),
+            pending_loads: Mutex::default(),
             confirmed: Confirmed::default(),
             leaving: GlobalRwLock::default(),
             expected: GlobalRwLock::default(),
@@ -270,6 +276,7 @@ impl Ownership {
         tasks.spawn("segment clients", this.clone().report_streams());
         tasks.spawn("balance", this.clone().keep_balance());
         tasks.spawn("repair asks", this.clone().roll_what_lacks_copies());
+        tasks.spawn("load retries", this.clone().run_load_retries());
         tasks.spawn("segment roles", this.clone().follow_pairings());
         tasks.spawn("backlog metric", this.clone().watch_backlog());
         this
@@ -456,6 +463,7 @@ impl Ownership {
         self.claim(id).await?;
         self.drop_segment(id, why).await;
         self.inner.unloaded.remove(id);
+        self.inner.pending_loads.lock().forget(id);
         self.inner
             .parts
             .managed
@@ -570,6 +578,10 @@ impl Ownership {
                 tracing::warn!(topic = %id.topic, segment = id.segment, %refusal, "failed to load a segment");
             }
         }
+        let reason = result.as_ref().err().map(|refusal| refusal.reason);
+        if matches!(reason, None | Some(Reason::NotOwner | Reason::TopicNotFound)) {
+            self.inner.pending_loads.lock().forget(id);
+        }
         let served = result.as_ref().ok().cloned();
         self.inner.registry.loaded_with(id, result);
         if let Some(segment) = served {
@@ -592,7 +604,7 @@ impl Ownership {
             }
             refusal
         })?;
-        let load = |memory| self.inner.turns.load(self.open(id, &topic, claim, memory));
+        let load = |memory| self.inner.turns.load(self.open_watched(id, &topic, claim, memory));
         // A coordinator or a schema registry serves all of a broker's clients.
         match has_policies(id, &topic.name) {
             true => {
@@ -603,6 +615,20 @@ impl Ownership {
             }
             false => load(None).await,
         }
+    }
+
+    /// A failure before this point is the broker's, not the segment's.
+    async fn open_watched(
+        &self,
+        id: SegmentId,
+        topic: &Topic,
+        claim: LedgerClaim,
+        memory: Option<MemoryCharge>,
+    ) -> Result<Arc<Segment>, Refusal> {
+        let loads = &self.inner.pending_loads;
+        loads.lock().note_begun(id, &topic.name, Instant::now());
+        let opened = self.open(id, topic, claim, memory).await;
+        opened.inspect_err(|why| loads.lock().note_failed(id, &why.message, Instant::now()))
     }
 
     #[boxed]

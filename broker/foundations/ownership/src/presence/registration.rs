@@ -19,6 +19,7 @@ use tokio::{
 };
 
 use super::{evidence::WARY_LEASES, hearing::Links};
+use crate::unavailable::UnavailableSegments;
 
 /// The advertised `host:port` of a broker's listeners other than gRPC, by protocol.
 pub(crate) type Addresses = BTreeMap<String, String>;
@@ -76,6 +77,7 @@ pub struct BrokerRegistrar {
     past: Mutex<Past>,
     /// Its broken links, and what it is cut off from if it has stepped aside (O8).
     reach: Mutex<(Links, &'static str)>,
+    unavailable: Mutex<UnavailableSegments>,
 }
 
 #[derive(Debug, Default)]
@@ -89,12 +91,24 @@ impl BrokerRegistrar {
     /// Creates the registration of a broker whose leases last `ttl`.
     #[must_use]
     pub fn new(store: SharedStore, me: BrokerIdentity, ttl: Duration) -> Self {
-        Self { store, me, ttl, past: Mutex::default(), reach: Mutex::default() }
+        Self {
+            store,
+            me,
+            ttl,
+            past: Mutex::default(),
+            reach: Mutex::default(),
+            unavailable: Mutex::default(),
+        }
     }
 
     /// The next write has this reach.
     pub(crate) fn set_reach(&self, links: Links, cut_off_from: &'static str) {
         *self.reach.lock() = (links, cut_off_from);
+    }
+
+    /// The next write has this report.
+    pub(crate) fn set_unavailable(&self, report: UnavailableSegments) {
+        *self.unavailable.lock() = report;
     }
 
     /// Ends this lease with all its claims, which other brokers may take at once.
@@ -139,6 +153,7 @@ impl BrokerRegistrar {
         // No client is sent to a broker that has stepped aside.
         let mut addresses = self.me.addresses.clone();
         addresses.retain(|_, _| cut_off_from.is_empty());
+        let unavailable = self.unavailable.lock().clone();
         let value = Broker {
             format: 1,
             instance: self.me.instance.clone(),
@@ -158,7 +173,8 @@ impl BrokerRegistrar {
             lacks_bookies,
             unheard_by,
             zone: self.me.zone.clone(),
-            ..Broker::default()
+            segments_unavailable: unavailable.count,
+            unavailable_cause: unavailable.cause,
         };
         let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
         if found.is_some_and(|found| found.value == value && found.lease == lease) {
