@@ -1,6 +1,8 @@
-//! Ensemble placement: chooses incarnations for a new ledger (W0) and for a failed slot (EC6). Pure. For zones, see [`zones`].
+//! Ensemble placement: chooses incarnations for a new ledger (W0) and for a failed slot (EC6). Pure. For zones and nodes, see [`zones`].
 
+mod search;
 mod shortage;
+mod spread;
 pub mod zones;
 
 use geminga_metadata::{KeyValue, Revision, StoreError};
@@ -46,6 +48,8 @@ pub struct Available {
     pub disk_free: u64,
     /// Failure domain. Empty: no zone is known; all bookies without one count as one zone.
     pub zone: String,
+    /// The machine, a failure domain below the zone. Empty: a machine of its own.
+    pub node: String,
 }
 
 /// The age of a ledger that needs a slot filled, to be compared with a bookie's limbo (D8).
@@ -102,7 +106,14 @@ impl Available {
             limbo,
             disk_free: value.disk_free_bytes,
             zone: value.zone,
+            node: value.node,
         })
+    }
+
+    /// Its failure domains.
+    #[must_use]
+    pub fn location(&self) -> zones::Location<'_> {
+        zones::Location { zone: &self.zone, node: &self.node }
     }
 
     /// The registration as it applies to a ledger whose adds are urgent.
@@ -171,7 +182,7 @@ fn ranked<'a>(
 }
 
 /// Chooses the slots of a new ledger (W0): E writable incarnations, or vacant slots, at most Qw-Qa in any write set. Every write
-/// set spans as many zones as possible. Among equally good choices healthy bookies come first, and the selection is random, weighted
+/// set spans as many zones as possible, and then as many nodes. Among equally good choices healthy bookies come first, and the selection is random, weighted
 /// by free space. Stalled bookies are chosen only if there would be no ledger without them, since they may recover at any moment.
 ///
 /// # Errors
@@ -207,7 +218,7 @@ fn choose_writable(
     let wanted: Vec<usize> = (0..size).filter(|slot| !vacates(*slot)).collect();
     let mut slots = vec![None; size];
     let chosen = zones::assign(quorum, &vec![None; size], &wanted, &candidates);
-    // Slot 0 must not always get the emptiest bookie. A rotation, or a swap within a zone, leaves the spread unchanged.
+    // Slot 0 must not always get the emptiest bookie. A rotation leaves the spread unchanged, and a swap within a zone that over zones.
     let turn = random.below(size as u64) as usize;
     let mut order: Vec<usize> = (0..chosen.len()).collect();
     random.shuffle(&mut order);
@@ -218,6 +229,14 @@ fn choose_writable(
             taken[i] = true;
             slots[(slot + turn) % size] = Some(chosen[i].1.incarnation);
         }
+    }
+    let mut unswapped = vec![None; size];
+    for (slot, bookie) in &chosen {
+        unswapped[(slot + turn) % size] = Some(bookie.incarnation);
+    }
+    let spread = |slots: &[Holder]| zones::spread(quorum, &zones::locations_of(slots, available));
+    if quorum.write() < size && spread(&slots) < spread(&unswapped) {
+        slots = unswapped;
     }
     if quorum.every_write_set_has(quorum.ack(), |slot| slots[slot.0].is_some()) {
         Ok(slots)
@@ -251,7 +270,7 @@ pub fn replacements(
     let mut free = ranked(available, ledger, random);
     free.retain(|candidate| !slots.contains(&Some(candidate.incarnation)));
     let wanted = &wanted[..wanted.len().min(free.len())];
-    let mut fixed = zones::zones_of(slots, available);
+    let mut fixed = zones::locations_of(slots, available);
     for slot in wanted {
         fixed[*slot] = None;
     }
@@ -276,6 +295,7 @@ mod tests {
             limbo: None,
             disk_free: free,
             zone: String::new(),
+            node: String::new(),
         }
     }
 

@@ -263,7 +263,7 @@ impl RecoveryCore {
         let slots = self.private_slots();
         let failed: Vec<usize> =
             (0..slots.len()).filter(|i| slots[*i].is_none() || self.failed[*i]).collect();
-        // Bookies that failed are not chosen again, but their zones still count for the zone rule.
+        // Bookies that failed are not chosen again, but their zones and nodes still count for the zone rule.
         let untried = |a: &Available| {
             let writable = a.writable && !self.tried.contains(&a.incarnation);
             Available { writable, ..a.clone() }

@@ -187,6 +187,7 @@ impl Sim {
                     limbo: None,
                     disk_free: 1,
                     zone: String::new(),
+                    node: String::new(),
                 };
                 let all: Vec<Available> = self.bookies.keys().map(available).collect();
                 self.core.on_candidates(Some(&all), &self.random);

@@ -77,6 +77,7 @@ impl Sim {
             limbo: None,
             disk_free: 1,
             zone: String::new(),
+            node: String::new(),
         };
         let first = 1 + random.below(2) as u32; // perhaps one is not there yet: a slot may stay vacant
         let all: Vec<Available> = (first..=bookies).map(free).collect();
@@ -209,6 +210,7 @@ impl Sim {
             limbo: None,
             disk_free: 1,
             zone: String::new(),
+            node: String::new(),
         };
         let all: Vec<Available> = self.bookies.iter().map(writable).collect();
         let answer = if self.random.chance(0.1) { Err(()) } else { Ok(&all[..]) };

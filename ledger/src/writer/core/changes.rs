@@ -10,7 +10,7 @@ use super::{
     WriterCore,
 };
 use crate::{
-    ensemble::Available,
+    ensemble::{Available, LedgerAge, zones::has_equal_replacement},
     metadata::{FRAGMENTS_MAX, Fragment, LedgerMetadata, Nonce, Versioned, check_slots},
 };
 
@@ -137,15 +137,22 @@ impl WriterCore {
             available.iter().any(|a| a.is_to_be_left() && slot.holder == Some(a.incarnation))
         };
         let urgent = |slot: &SlotState| slot.wants_replacement(short, pressed, now, &self.config);
-        let wishes = |slot: &SlotState| {
-            !urgent(slot) && (slot.holder.is_none() || slot.suspended || slot.slow || drains(slot))
+        let must_go = |slot: &SlotState| slot.holder.is_none() || slot.suspended || drains(slot);
+        // Slowness is no reason to give up a zone or a node (EC6).
+        let Versioned { value: ledger, create_revision, .. } = &self.metadata;
+        let (holders, age) =
+            (&ledger.last_fragment().slots, LedgerAge::new(ledger.id, Some(*create_revision)));
+        let may_go = |at: usize| has_equal_replacement(ledger.quorum, holders, at, available, age);
+        let wishes = |at: &usize| {
+            let slot = &self.slots[*at];
+            !urgent(slot) && (must_go(slot) || (slot.slow && may_go(*at)))
         };
         let pick = |which: &dyn Fn(&SlotState) -> bool| -> Vec<usize> {
             (0..self.slots.len()).filter(|i| which(&self.slots[*i])).collect()
         };
         let mut wanted = pick(&|slot| urgent(slot) && slot.hard);
         wanted.extend(pick(&|slot| urgent(slot) && !slot.hard));
-        wanted.extend(pick(&wishes));
+        wanted.extend((0..self.slots.len()).filter(wishes));
         wanted
     }
 

@@ -13,6 +13,7 @@ fn available(bookie: &u32) -> Available {
         limbo: None,
         disk_free: 1,
         zone: String::new(),
+        node: String::new(),
     }
 }
 
@@ -373,4 +374,23 @@ fn a_change_in_flight_lands_on_a_provisional_claim_and_a_look_does_not_become_on
     let actions = bench.core.take_actions();
     assert!(!actions.iter().any(|a| matches!(a, Action::Commit(_) | Action::List)), "{actions:?}");
     assert!(bench.core.listing_owed());
+}
+
+#[test]
+fn a_slow_bookie_is_not_left_for_a_second_copy_in_one_zone_or_on_one_node() {
+    let mut bench = Bench::new(2);
+    bench.core.slots[2].slow = true;
+    let wanted = |spare: (&str, &str)| {
+        let located = |(bookie, (zone, node)): (u32, (&str, &str))| Available {
+            zone: zone.to_owned(),
+            node: node.to_owned(),
+            ..available(&bookie)
+        };
+        let all: Vec<_> =
+            (1..).zip([("a", "1"), ("a", "2"), ("b", "3"), spare]).map(located).collect();
+        bench.core.wanted(false, &all, bench.now)
+    };
+    assert_eq!(wanted(("b", "3")), [2]);
+    assert!(wanted(("a", "4")).is_empty());
+    assert!(wanted(("b", "1")).is_empty());
 }
