@@ -281,6 +281,32 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: segments stay unavailable, also when they move
+    interval: 1m
+    input_series:
+      - series: geminga_broker_unavailable_segments{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0 3 3 1x10
+      - series: geminga_broker_unavailable_segments{geminga_cluster="a", geminga_role="broker", instance="broker-1"}
+        values: 0 0 0 2x10
+    alert_rule_test:
+      - alertname: GemingaSegmentsUnavailable
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a}
+            exp_annotations:
+              summary: "a: 3 segments cannot be loaded, so clients cannot use them; `geminga cluster status` names the cause and the next step"
+              runbook: docs/operate/alerts.md#gemingasegmentsunavailable
+
+  - name: segments are unavailable for a moment
+    interval: 1m
+    input_series:
+      - series: geminga_broker_unavailable_segments{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0x10 20 0x48
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaSegmentsUnavailable", alertstate="firing"}[1d])
+        eval_time: 60m
+        exp_samples: []
+
   - name: loads keep failing
     interval: 1m
     input_series:
@@ -292,7 +318,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, geminga_cluster: a, instance: broker-0}
             exp_annotations:
-              summary: "a: broker-0 gets requests for segments that it cannot serve"
+              summary: "a: broker-0 keeps failing to load segments"
               runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
   - name: loads fail for a moment

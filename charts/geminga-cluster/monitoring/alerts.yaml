@@ -136,13 +136,23 @@ groups:
             {{ $labels.geminga_cluster }}: no broker answers
           runbook: docs/operate/alerts.md#geminganobrokerup
 
+      - alert: GemingaSegmentsUnavailable
+        expr: sum by (geminga_cluster) (geminga_broker_unavailable_segments{geminga_cluster=~".*"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: {{ $value | humanize }} segments cannot be loaded, so clients cannot use them;
+            `geminga cluster status` names the cause and the next step
+          runbook: docs/operate/alerts.md#gemingasegmentsunavailable
+
       - alert: GemingaSegmentsNotServed
         expr: sum by (geminga_cluster, instance) (increase(geminga_broker_segment_load_failures_total{geminga_cluster=~".*"}[3m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.geminga_cluster }}: {{ $labels.instance }} gets requests for segments that it cannot serve
+            {{ $labels.geminga_cluster }}: {{ $labels.instance }} keeps failing to load segments
           runbook: docs/operate/alerts.md#gemingasegmentsnotserved
 
       - alert: GemingaClaimsProvisional
