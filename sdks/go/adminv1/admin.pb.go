@@ -3193,10 +3193,16 @@ type Cluster struct {
 	// Actions that an operator should take soon.
 	Advice []string `protobuf:"bytes,15,rep,name=advice,proto3" json:"advice,omitempty"`
 	// When the newest backup of the metadata store was begun; 0 without one.
-	BackupAtMs    uint64   `protobuf:"varint,16,opt,name=backup_at_ms,json=backupAtMs,proto3" json:"backup_at_ms,omitempty"`
-	Balance       *Balance `protobuf:"bytes,17,opt,name=balance,proto3" json:"balance,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BackupAtMs uint64   `protobuf:"varint,16,opt,name=backup_at_ms,json=backupAtMs,proto3" json:"backup_at_ms,omitempty"`
+	Balance    *Balance `protobuf:"bytes,17,opt,name=balance,proto3" json:"balance,omitempty"`
+	// Segments that their owners cannot load, so that clients can neither publish to them nor read them.
+	SegmentsUnavailable uint64 `protobuf:"varint,18,opt,name=segments_unavailable,json=segmentsUnavailable,proto3" json:"segments_unavailable,omitempty"`
+	// The name and error of one of them, and the next step; empty if there are none.
+	UnavailableCause string `protobuf:"bytes,19,opt,name=unavailable_cause,json=unavailableCause,proto3" json:"unavailable_cause,omitempty"`
+	// Ledgers that have two replicas on one node.
+	LedgersMisplaced uint64 `protobuf:"varint,20,opt,name=ledgers_misplaced,json=ledgersMisplaced,proto3" json:"ledgers_misplaced,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -3346,6 +3352,27 @@ func (x *Cluster) GetBalance() *Balance {
 		return x.Balance
 	}
 	return nil
+}
+
+func (x *Cluster) GetSegmentsUnavailable() uint64 {
+	if x != nil {
+		return x.SegmentsUnavailable
+	}
+	return 0
+}
+
+func (x *Cluster) GetUnavailableCause() string {
+	if x != nil {
+		return x.UnavailableCause
+	}
+	return ""
+}
+
+func (x *Cluster) GetLedgersMisplaced() uint64 {
+	if x != nil {
+		return x.LedgersMisplaced
+	}
+	return 0
 }
 
 // The load balancer's last round. Loads are in cores, modelled from bytes and batches, and averaged over the last rounds.
@@ -3760,7 +3787,9 @@ type Bookie struct {
 	// One of its disks is slow, so new ledgers prefer other bookies.
 	DiskSlow bool `protobuf:"varint,14,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// One of its disks completes no sync in time, so the bookie is not writable, and will be declared lost.
-	DiskStalled   bool `protobuf:"varint,15,opt,name=disk_stalled,json=diskStalled,proto3" json:"disk_stalled,omitempty"`
+	DiskStalled bool `protobuf:"varint,15,opt,name=disk_stalled,json=diskStalled,proto3" json:"disk_stalled,omitempty"`
+	// The machine that it runs on; empty: unknown.
+	Node          string `protobuf:"bytes,16,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3898,6 +3927,13 @@ func (x *Bookie) GetDiskStalled() bool {
 		return x.DiskStalled
 	}
 	return false
+}
+
+func (x *Bookie) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
 }
 
 type ListBookiesRequest struct {
@@ -6077,7 +6113,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x1c\n" +
 	"\x1aDeleteSubscriptionResponse\"\x18\n" +
-	"\x16DescribeClusterRequest\"\xe9\x04\n" +
+	"\x16DescribeClusterRequest\"\xf6\x05\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -6099,7 +6135,10 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x06advice\x18\x0f \x03(\tR\x06advice\x12 \n" +
 	"\fbackup_at_ms\x18\x10 \x01(\x04R\n" +
 	"backupAtMs\x123\n" +
-	"\abalance\x18\x11 \x01(\v2\x19.geminga.admin.v1.BalanceR\abalance\"\xa5\x05\n" +
+	"\abalance\x18\x11 \x01(\v2\x19.geminga.admin.v1.BalanceR\abalance\x121\n" +
+	"\x14segments_unavailable\x18\x12 \x01(\x04R\x13segmentsUnavailable\x12+\n" +
+	"\x11unavailable_cause\x18\x13 \x01(\tR\x10unavailableCause\x12+\n" +
+	"\x11ledgers_misplaced\x18\x14 \x01(\x04R\x10ledgersMisplaced\"\xa5\x05\n" +
 	"\aBalance\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12!\n" +
@@ -6143,7 +6182,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\abalance\x18\x03 \x01(\bR\abalance\"m\n" +
 	"\x13DrainBrokerResponse\x12!\n" +
 	"\fbundles_left\x18\x01 \x01(\rR\vbundlesLeft\x123\n" +
-	"\abalance\x18\x02 \x01(\v2\x19.geminga.admin.v1.BalanceR\abalance\"\x86\x05\n" +
+	"\abalance\x18\x02 \x01(\v2\x19.geminga.admin.v1.BalanceR\abalance\"\x9a\x05\n" +
 	"\x06Bookie\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\rR\vincarnation\x12\x18\n" +
@@ -6162,7 +6201,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
 	"\x05drain\x18\r \x01(\v2\x1e.geminga.admin.v1.Bookie.DrainR\x05drain\x12\x1b\n" +
 	"\tdisk_slow\x18\x0e \x01(\bR\bdiskSlow\x12!\n" +
-	"\fdisk_stalled\x18\x0f \x01(\bR\vdiskStalled\x1a\xb7\x01\n" +
+	"\fdisk_stalled\x18\x0f \x01(\bR\vdiskStalled\x12\x12\n" +
+	"\x04node\x18\x10 \x01(\tR\x04node\x1a\xb7\x01\n" +
 	"\x05Drain\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x1f\n" +
 	"\vbytes_total\x18\x02 \x01(\x04R\n" +

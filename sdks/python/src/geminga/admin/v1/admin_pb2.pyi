@@ -538,7 +538,7 @@ class DescribeClusterRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class Cluster(_message.Message):
-    __slots__ = ("id", "generation", "confirmed", "feature_level", "bundles", "bundles_claimed", "brokers", "bookies", "bookies_writable", "ledgers_under_replicated", "incarnations_lost", "revision", "metadata_bytes", "metadata_quota_bytes", "advice", "backup_at_ms", "balance")
+    __slots__ = ("id", "generation", "confirmed", "feature_level", "bundles", "bundles_claimed", "brokers", "bookies", "bookies_writable", "ledgers_under_replicated", "incarnations_lost", "revision", "metadata_bytes", "metadata_quota_bytes", "advice", "backup_at_ms", "balance", "segments_unavailable", "unavailable_cause", "ledgers_misplaced")
     ID_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
@@ -556,6 +556,9 @@ class Cluster(_message.Message):
     ADVICE_FIELD_NUMBER: _ClassVar[int]
     BACKUP_AT_MS_FIELD_NUMBER: _ClassVar[int]
     BALANCE_FIELD_NUMBER: _ClassVar[int]
+    SEGMENTS_UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
+    UNAVAILABLE_CAUSE_FIELD_NUMBER: _ClassVar[int]
+    LEDGERS_MISPLACED_FIELD_NUMBER: _ClassVar[int]
     id: str
     generation: int
     confirmed: int
@@ -573,7 +576,10 @@ class Cluster(_message.Message):
     advice: _containers.RepeatedScalarFieldContainer[str]
     backup_at_ms: int
     balance: Balance
-    def __init__(self, id: _Optional[str] = ..., generation: _Optional[int] = ..., confirmed: _Optional[int] = ..., feature_level: _Optional[int] = ..., bundles: _Optional[int] = ..., bundles_claimed: _Optional[int] = ..., brokers: _Optional[int] = ..., bookies: _Optional[int] = ..., bookies_writable: _Optional[int] = ..., ledgers_under_replicated: _Optional[int] = ..., incarnations_lost: _Optional[int] = ..., revision: _Optional[int] = ..., metadata_bytes: _Optional[int] = ..., metadata_quota_bytes: _Optional[int] = ..., advice: _Optional[_Iterable[str]] = ..., backup_at_ms: _Optional[int] = ..., balance: _Optional[_Union[Balance, _Mapping]] = ...) -> None: ...
+    segments_unavailable: int
+    unavailable_cause: str
+    ledgers_misplaced: int
+    def __init__(self, id: _Optional[str] = ..., generation: _Optional[int] = ..., confirmed: _Optional[int] = ..., feature_level: _Optional[int] = ..., bundles: _Optional[int] = ..., bundles_claimed: _Optional[int] = ..., brokers: _Optional[int] = ..., bookies: _Optional[int] = ..., bookies_writable: _Optional[int] = ..., ledgers_under_replicated: _Optional[int] = ..., incarnations_lost: _Optional[int] = ..., revision: _Optional[int] = ..., metadata_bytes: _Optional[int] = ..., metadata_quota_bytes: _Optional[int] = ..., advice: _Optional[_Iterable[str]] = ..., backup_at_ms: _Optional[int] = ..., balance: _Optional[_Union[Balance, _Mapping]] = ..., segments_unavailable: _Optional[int] = ..., unavailable_cause: _Optional[str] = ..., ledgers_misplaced: _Optional[int] = ...) -> None: ...
 
 class Balance(_message.Message):
     __slots__ = ("state", "leader", "is_automatic", "busiest_to_mean", "brokers", "moves", "is_applied", "hot_segments", "pins")
@@ -675,7 +681,7 @@ class DrainBrokerResponse(_message.Message):
     def __init__(self, bundles_left: _Optional[int] = ..., balance: _Optional[_Union[Balance, _Mapping]] = ...) -> None: ...
 
 class Bookie(_message.Message):
-    __slots__ = ("id", "incarnation", "address", "zone", "registered", "writable", "draining", "limbo", "lost", "disk_free_bytes", "disk_total_bytes", "version", "drain", "disk_slow", "disk_stalled")
+    __slots__ = ("id", "incarnation", "address", "zone", "registered", "writable", "draining", "limbo", "lost", "disk_free_bytes", "disk_total_bytes", "version", "drain", "disk_slow", "disk_stalled", "node")
     class Drain(_message.Message):
         __slots__ = ("since_ms", "bytes_total", "bytes_left", "ledgers_left", "blocked", "proven")
         SINCE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -706,6 +712,7 @@ class Bookie(_message.Message):
     DRAIN_FIELD_NUMBER: _ClassVar[int]
     DISK_SLOW_FIELD_NUMBER: _ClassVar[int]
     DISK_STALLED_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
     id: str
     incarnation: int
     address: str
@@ -721,7 +728,8 @@ class Bookie(_message.Message):
     drain: Bookie.Drain
     disk_slow: bool
     disk_stalled: bool
-    def __init__(self, id: _Optional[str] = ..., incarnation: _Optional[int] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., registered: bool = ..., writable: bool = ..., draining: bool = ..., limbo: bool = ..., lost: bool = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., version: _Optional[str] = ..., drain: _Optional[_Union[Bookie.Drain, _Mapping]] = ..., disk_slow: bool = ..., disk_stalled: bool = ...) -> None: ...
+    node: str
+    def __init__(self, id: _Optional[str] = ..., incarnation: _Optional[int] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., registered: bool = ..., writable: bool = ..., draining: bool = ..., limbo: bool = ..., lost: bool = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., version: _Optional[str] = ..., drain: _Optional[_Union[Bookie.Drain, _Mapping]] = ..., disk_slow: bool = ..., disk_stalled: bool = ..., node: _Optional[str] = ...) -> None: ...
 
 class ListBookiesRequest(_message.Message):
     __slots__ = ()
