@@ -176,13 +176,20 @@ impl BrokerRegistrar {
             segments_unavailable: unavailable.count,
             unavailable_cause: unavailable.cause,
         };
-        let (value, lease) = (Bytes::from(value.encode_to_vec()), Some(lease));
-        if found.is_some_and(|found| found.value == value && found.lease == lease) {
+        let lease = Some(lease);
+        let stored = found.filter(|found| found.lease == lease);
+        let stored = stored.and_then(|found| Broker::decode_value(&found).ok());
+        if stored.as_ref() == Some(&value) {
             return Ok(());
         }
-        let put = Op::Put { key, value, lease };
-        self.store.txn(Txn::new().then(put)).await?;
-        Ok(())
+        let put = Op::Put { key, value: value.encode_to_vec().into(), lease };
+        let Err(error) = self.store.txn(Txn::new().then(put)).await else { return Ok(()) };
+        // A full store refuses loads, and then their report. That must not make the claims provisional.
+        if stored.map(without_report) == Some(without_report(value)) {
+            tracing::debug!(%error, "failed to report unavailable segments; will retry");
+            return Ok(());
+        }
+        Err(error.into())
     }
 
     fn has_survived(&self, lease: LeaseId) -> bool {
@@ -192,6 +199,10 @@ impl BrokerRegistrar {
         }
         past.lost_at.is_some_and(|at| at.elapsed() < self.ttl * WARY_LEASES)
     }
+}
+
+fn without_report(broker: Broker) -> Broker {
+    Broker { segments_unavailable: 0, unavailable_cause: String::new(), ..broker }
 }
 
 /// Ends a lease, unless it has ended.
@@ -206,9 +217,42 @@ pub(super) async fn revoke(store: &SharedStore, lease: LeaseId) -> Result<(), St
 mod tests {
     use std::sync::Arc;
 
-    use geminga_metadata::{MemoryStore, MetadataStore as _};
+    use geminga_metadata::{Fault, FaultPlan, FaultyStore, MemoryStore, MetadataStore as _};
+    use geminga_runtime::{random::Random, tasks::Tasks};
 
     use super::*;
+
+    fn registrar(store: SharedStore, instance: &'static str, address: &str) -> BrokerRegistrar {
+        let me = BrokerIdentity {
+            broker: "b".into(),
+            instance: instance.into(),
+            address: address.to_owned(),
+            own_address: None,
+            addresses: Addresses::new(),
+            zone: String::new(),
+            started_at_ms: 1,
+            feature_level: 1,
+            heartbeat: Duration::ZERO,
+        };
+        BrokerRegistrar::new(store, me, Duration::from_secs(5))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_refuses_a_report_of_unavailable_segments_still_confirms_the_broker() {
+        let (memory, tasks) = (Arc::new(MemoryStore::new()), Tasks::new("test"));
+        let store = FaultyStore::new(memory, Random::from_seed(1), FaultPlan::default(), &tasks);
+        let lease = store.grant_lease(Duration::from_secs(60)).await.expect("granted");
+        let ours = registrar(Arc::new(store.clone()), "ours", "here:1");
+        ours.register(lease, false, true).await.expect("registered");
+        ours.set_unavailable(UnavailableSegments { count: 2, cause: "why".into() });
+        store.inject(Fault::Refused);
+        ours.register(lease, false, false).await.expect("only the report is missing");
+        store.inject(Fault::Refused);
+        ours.register(lease, true, true).await.expect_err("a drain must be stored");
+        ours.register(lease, false, false).await.expect("the next round");
+        let found = store.get(&keys::broker("b")).await.expect("read").1.expect("there");
+        assert_eq!(Broker::decode_value(&found).expect("sound").segments_unavailable, 2);
+    }
 
     #[tokio::test]
     async fn an_advertised_address_counts_as_one_s_own_only_if_it_is_of_this_machine() {
@@ -223,21 +267,7 @@ mod tests {
     async fn a_registration_that_an_earlier_run_had_on_its_way_is_replaced_and_another_broker_s_is_not()
      {
         let store = MemoryStore::new();
-        let run = |instance: &'static str, address: &str| {
-            let (instance, address) = (Bytes::from(instance), address.to_owned());
-            let me = BrokerIdentity {
-                broker: "b".into(),
-                instance,
-                address,
-                own_address: None,
-                addresses: Addresses::new(),
-                zone: String::new(),
-                started_at_ms: 1,
-                feature_level: 1,
-                heartbeat: Duration::ZERO,
-            };
-            BrokerRegistrar::new(Arc::new(store.clone()), me, Duration::from_secs(5))
-        };
+        let run = |instance, address| registrar(Arc::new(store.clone()), instance, address);
         let lease = async || store.grant_lease(Duration::from_secs(60)).await.expect("granted");
         let stands = async || {
             let found = store.get(&keys::broker("b")).await.expect("the store answers").1;
