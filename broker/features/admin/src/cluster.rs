@@ -32,6 +32,8 @@ use geminga_proto::{
 
 use crate::{
     Admin,
+    availability::{Nodes, Replication, Unavailable},
+    bookies,
     drains::{check_id, set_wish},
     ledgers,
 };
@@ -56,6 +58,35 @@ fn acl_advice(context: &BrokerContext) -> Option<String> {
         "Kafka ACLs on transactional ids from before feature level 17 restrict nobody, in {}: to enforce them, remove them and add them again at that level",
         named.join(", ")
     ))
+}
+
+/// The registered bookies that take new ledgers, with their ids.
+fn takers(availables: &[KeyValue]) -> Vec<(String, Available)> {
+    let taker = |item: &KeyValue| {
+        let Some(ParsedKey::Available(id)) = keys::parse(&item.key) else { return None };
+        let bookie = Available::decode_value(item).ok()?;
+        (bookie.writable && !bookie.draining).then_some((id, bookie))
+    };
+    availables.iter().filter_map(taker).collect()
+}
+
+/// The number of unavailable segments, and their cause with the next step.
+async fn unavailable_segments(
+    context: &BrokerContext,
+    brokers: &[KeyValue],
+    takers: usize,
+) -> Result<(u64, String), Refusal> {
+    let (cache, quorum) = (&context.metadata_cache, context.ownership.managed().quorum());
+    let replication =
+        Replication { ensemble: quorum.ensemble(), write: quorum.write(), ack: quorum.ack() };
+    let brokers: Vec<storage::Broker> =
+        brokers.iter().filter_map(|item| storage::Broker::decode_value(item).ok()).collect();
+    let count_all =
+        || cache.topic_ids().into_iter().map(|id| cache.segment_ids(id).len() as u64).sum();
+    let found = Unavailable::find(&brokers, (takers, replication.bookies_needed()), count_all);
+    let Some(found) = found else { return Ok((0, String::new())) };
+    let bookies: Vec<_> = bookies::all(context).await?.into_values().collect();
+    Ok((found.segments, found.explain(&bookies)))
 }
 
 /// All statistics but the load come from one revision of the store.
@@ -92,6 +123,20 @@ pub(crate) async fn describe(
     brokers.retain(|item| {
         storage::Broker::decode_value(item).map_or(true, |broker| broker.cut_off_from.is_empty())
     });
+    let takers = takers(&availables);
+    let (segments_unavailable, unavailable_cause) =
+        unavailable_segments(&context.core, &brokers, takers.len()).await?;
+    if segments_unavailable > 0 {
+        advice.insert(
+            0,
+            format!("unavailable segments ({segments_unavailable}): {unavailable_cause}"),
+        );
+    }
+    // Two bookies may each have been the auditor for a moment.
+    let ledgers_misplaced = registered().map(|bookie| bookie.ledgers_misplaced).max().unwrap_or(0);
+    let nodes = Nodes::of(takers.iter().map(|(id, bookie)| (id.as_str(), bookie.node.as_str())));
+    advice
+        .extend(nodes.advice(ledgers_misplaced, context.core.ownership.managed().quorum().write()));
     let backups = context.core.config.backups.as_ref();
     advice.extend(
         backups.filter(|backups| age > backups.interval * LATE).map(|_| NO_BACKUP.to_owned()),
@@ -118,7 +163,9 @@ pub(crate) async fn describe(
         advice,
         backup_at_ms,
         balance,
-        ..Cluster::default()
+        segments_unavailable,
+        unavailable_cause,
+        ledgers_misplaced,
     })
 }
 

@@ -7,6 +7,7 @@
 //! The crate keeps no state, and knows no protocol.
 
 mod access_control;
+mod availability;
 pub(crate) mod bookies;
 mod calls;
 pub(crate) mod cluster;

@@ -9,19 +9,20 @@ use geminga_proto::{
 };
 use geminga_runtime::limits::FILES_FEW;
 
-use crate::cluster::NO_BACKUP;
+use crate::{
+    availability::{Nodes, named},
+    cluster::NO_BACKUP,
+};
 
 const SKEW_MS_MAX: u64 = 1_000;
 /// As in the alerts, like the next.
 const CERTIFICATE_MS_MIN: u64 = 14 * 24 * 3_600 * 1_000;
 const DISK_PERCENT_MAX: u64 = 80;
-/// The nodes that one finding names.
-const NAMED_MAX: usize = 5;
 
 /// The items that no broker can see: name, requirement, and the way to check it.
 #[rustfmt::skip]
 const MANUAL: &[(&str, &str, &str)] = &[
-    ("bookie-hosts", "Each bookie has its own machine and disk, requires TLS, and may open 4,096 files", "Check their placement, tls.internal and `ulimit -Hn`."),
+    ("bookie-hosts", "Each bookie has its own disk, requires TLS, and may open 4,096 files", "Check their volumes, tls.internal and `ulimit -Hn`."),
     ("etcd-health", "Every member of etcd runs, with automatic compaction", "Run `etcdctl endpoint health --cluster`, and start etcd with `--auto-compaction-retention 10m`."),
     ("client-addresses", "Clients know several brokers", "Give each client several addresses, or that of a load balancer."),
     ("grants", "Each application has its own principal and the smallest grant", "Review `geminga grant ls`."),
@@ -38,7 +39,7 @@ const MANUAL: &[(&str, &str, &str)] = &[
 pub(super) fn run(facts: &ClusterFacts) -> Vec<ChecklistItem> {
     let cluster = facts.cluster.clone().unwrap_or_default();
     let made = [
-        availability(facts),
+        availability(facts, &cluster),
         security(facts),
         storage(facts, &cluster),
         operations(facts, &cluster),
@@ -52,7 +53,7 @@ pub(super) fn run(facts: &ClusterFacts) -> Vec<ChecklistItem> {
     items
 }
 
-fn availability(facts: &ClusterFacts) -> Vec<Check> {
+fn availability(facts: &ClusterFacts, cluster: &Cluster) -> Vec<Check> {
     let serving = facts.brokers.iter().filter(|broker| !broker.draining).count();
     let writable = staying(facts).filter(|bookie| bookie.writable).count();
     let zones: BTreeSet<&str> =
@@ -97,6 +98,7 @@ fn availability(facts: &ClusterFacts) -> Vec<Check> {
             "sharing a host",
             hosts.into_values().filter(|ids| ids.len() > 1).flatten().collect(),
         ),
+        nodes(facts, cluster),
         Check::new(
             "etcd",
             "etcd has at least three members",
@@ -124,6 +126,21 @@ fn availability(facts: &ClusterFacts) -> Vec<Check> {
         )
         .unknown_if(!silent(facts).is_empty()),
     ]
+}
+
+/// Bookies may share a node while enough nodes have one: placement then keeps the replicas apart.
+fn nodes(facts: &ClusterFacts, cluster: &Cluster) -> Check {
+    let nodes = Nodes::of(staying(facts).map(|bookie| (bookie.id.as_str(), bookie.node.as_str())));
+    let crowded = nodes.shared.iter().map(String::as_str).filter(|_| nodes.count < 3);
+    let misplaced = cluster.ledgers_misplaced;
+    Check::new(
+        "nodes",
+        "No node has two replicas of a ledger",
+        "Run bookies on at least three machines, and set bookie.node to each one's name.",
+    )
+    .fail_for("too few nodes have a bookie, and these have several", crowded.collect())
+    .fail_if(misplaced > 0, format!("ledgers with two replicas on one node: {misplaced}"))
+    .unknown_if(!down(facts).is_empty() || staying(facts).any(|bookie| bookie.node.is_empty()))
 }
 
 fn security(facts: &ClusterFacts) -> Vec<Check> {
@@ -205,14 +222,6 @@ pub(super) fn stalled(facts: &ClusterFacts) -> Vec<&str> {
 pub(super) fn silent(facts: &ClusterFacts) -> Vec<&str> {
     let ids = facts.brokers.iter().map(|broker| broker.id.as_str());
     ids.filter(|id| facts.setups.iter().all(|setup| setup.id != *id)).collect()
-}
-
-/// The first few of these nodes, and the number of the others.
-pub(super) fn named(nodes: &[&str]) -> String {
-    let (named, others) = nodes.split_at(nodes.len().min(NAMED_MAX));
-    let more =
-        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!("{}{more}", named.join(", "))
 }
 
 struct Check {

@@ -5,7 +5,8 @@ use geminga_proto::{
     v1::StuckMessage,
 };
 
-use super::checks::{down, named, silent, stalled, staying};
+use super::checks::{down, silent, stalled, staying};
+use crate::availability::named;
 
 /// A bookie that stopped at a full disk takes messages again below this.
 const FULL_DISK_PERCENT: u64 = 85;
@@ -82,6 +83,11 @@ pub(super) fn find(facts: &ClusterFacts, stuck: Vec<StuckSubscription>) -> Vec<P
         .filter(|(_, _, nodes, _)| !nodes.is_empty())
         .map(|(name, fault, nodes, fix)| problem(name, format!("{fault}: {}.", named(&nodes)), fix))
         .collect();
+    if let count @ 1.. = cluster.segments_unavailable {
+        let summary = format!("Unavailable segments ({count}): {}.", cluster.unavailable_cause);
+        let fix = "Take that step. The brokers keep trying, and need no restart.";
+        all.insert(0, problem("segments-unavailable", summary, fix));
+    }
     let (used, quota) = (cluster.metadata_bytes, cluster.metadata_quota_bytes);
     if quota > 0 && used >= quota / 5 * 4 {
         let summary = format!("etcd is {} % full.", used.saturating_mul(100) / quota);

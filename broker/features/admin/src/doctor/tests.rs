@@ -24,6 +24,7 @@ fn production() -> ClusterFacts {
         id: format!("bookie-{n}"),
         address: format!("host-{n}:1"),
         zone: format!("zone-{n}"),
+        node: format!("node-{n}"),
         registered: true,
         writable: true,
         disk_free_bytes: 200,
@@ -58,6 +59,8 @@ const FAULTS: &[(&str, &str, Fault)] = &[
     ("zones", "bookie: 2", |f| f.bookies[0].zone = "zone-1".into()),
     ("zones", "zone: bookie-2", |f| f.bookies[2].zone.clear()),
     ("zones", "host: bookie-0, bookie-1", |f| f.bookies[0].address = "host-1:2".into()),
+    ("nodes", "node-1 (bookie-0, bookie-1)", |f| f.bookies[0].node = "node-1".into()),
+    ("nodes", "one node: 7", |f| f.cluster.get_or_insert_default().ledgers_misplaced = 7),
     ("etcd", "embedded", |f| f.etcd_members = Some(0)),
     ("etcd", "members: 2", |f| f.etcd_members = Some(2)),
     ("failover", "broker-1", |f| f.setups[1].peers_watched = 0),
@@ -99,11 +102,15 @@ fn a_check_that_lacks_a_fact_does_not_pass() {
     let mut facts = ClusterFacts { etcd_members: None, ..production() };
     facts.setups.truncate(1);
     facts.bookies[0].disk_total_bytes = 0;
+    facts.bookies[0].node.clear();
     let passed = ["bookies", "zones", "retention", "backlogs", "replicas", "versions", "status"];
     assert_eq!(names(&facts, CheckResult::Passed), passed);
     let mut facts = production();
     facts.bookies.push(Bookie::default());
-    assert_eq!(names(&facts, CheckResult::NotChecked)[..3], ["zones", "disks", "versions"]);
+    assert_eq!(
+        names(&facts, CheckResult::NotChecked)[..4],
+        ["zones", "nodes", "disks", "versions"]
+    );
 }
 
 #[test]
@@ -142,6 +149,11 @@ fn only_an_incident_is_a_problem() {
     assert_eq!(found(|f| f.bookies[0].registered = false), ["bookie-down"]);
     assert_eq!(found(|f| f.setups.truncate(1)), ["broker-unreachable"]);
     assert_eq!(found(|f| f.setups[0].certificate_expires_at_ms = Some(1)), ["certificate-expired"]);
+    let unavailable: Fault = |f| {
+        f.bookies[0].registered = false;
+        f.cluster.get_or_insert_default().segments_unavailable = 1;
+    };
+    assert_eq!(found(unavailable), ["segments-unavailable", "bookie-down"]);
     let lacking: Fault = |f| f.cluster.get_or_insert_default().ledgers_under_replicated = 1;
     assert_eq!(found(lacking), ["under-replicated"]);
     let crowded: Fault = |f| {
