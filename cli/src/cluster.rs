@@ -107,8 +107,16 @@ pub fn bookie(command: BookieCommand, global: &Global) -> RunningCommand<'_> {
                 let bookies = admin.bookies().await?;
                 let rows: Vec<Value> =
                     bookies.iter().map(|one| bookie_row(one, global.output)).collect();
-                let columns =
-                    ["id", "incarnation", "state", "address", "zone", "disk_free_bytes", "drain"];
+                let columns = [
+                    "id",
+                    "incarnation",
+                    "state",
+                    "address",
+                    "zone",
+                    "node",
+                    "disk_free_bytes",
+                    "drain",
+                ];
                 output::list(global.output, &columns, rows)
             }
             BookieCommand::Drain { id, cancel } => {
@@ -132,7 +140,9 @@ pub(crate) async fn cluster(command: ClusterCommand, global: &Global) -> Result<
         "brokers",
         "bookies",
         "bookies_writable",
+        "segments_unavailable",
         "ledgers_under_replicated",
+        "ledgers_misplaced",
         "incarnations_lost",
         "bundles",
         "bundles_claimed",
@@ -190,6 +200,9 @@ pub(crate) fn cluster_row(cluster: &pb::Cluster) -> Value {
         "bookies": cluster.bookies,
         "bookies_writable": cluster.bookies_writable,
         "ledgers_under_replicated": cluster.ledgers_under_replicated,
+        "ledgers_misplaced": cluster.ledgers_misplaced,
+        "segments_unavailable": cluster.segments_unavailable,
+        "unavailable_cause": cluster.unavailable_cause,
         "incarnations_lost": cluster.incarnations_lost,
         "revision": cluster.revision,
         "metadata_bytes": cluster.metadata_bytes,
@@ -296,6 +309,7 @@ pub(crate) fn bookie_row(bookie: &pb::Bookie, format: Format) -> Value {
         "state": state,
         "address": bookie.address,
         "zone": bookie.zone,
+        "node": bookie.node,
         "disk_free_bytes": bookie.disk_free_bytes,
         "disk_total_bytes": bookie.disk_total_bytes,
         "disk_slow": bookie.disk_slow,

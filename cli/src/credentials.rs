@@ -42,7 +42,27 @@ fn token_of_environment() -> Option<String> {
     Some(bare(&std::env::var(TOKEN_VARIABLE).ok()?).to_owned()).filter(|token| !token.is_empty())
 }
 
+/// The next step for a user without credentials. The token is only named: it must not go to a server that nobody chose it for.
+pub(super) fn admin_token_advice() -> String {
+    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let directory = set("GEMINGA_DATA_DIR").unwrap_or_else(|| "geminga-data".into());
+    let file =
+        set("GEMINGA_AUTH_ADMIN_TOKEN_FILE").unwrap_or_else(|| directory.join("admin-token"));
+    match std::path::absolute(file) {
+        Ok(file) if file.exists() => {
+            format!("as the admin of this machine's server, add: --token-file {}", file.display())
+        }
+        _ => "add --token-file FILE; a standalone has its admin's token in DATA-DIRECTORY/admin-token"
+            .to_owned(),
+    }
+}
+
 impl Credentials {
+    /// Whether they say who calls.
+    pub(super) fn identify_caller(&self) -> bool {
+        self.token_file.is_some() || self.cert_file.is_some() || token_of_environment().is_some()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -61,10 +81,7 @@ impl Credentials {
 
     /// Fills in missing values from a context. If the user gives any credentials, none of the context's are sent.
     pub(super) fn or(self, kept: Self) -> Self {
-        let has_own = self.token_file.is_some()
-            || self.cert_file.is_some()
-            || token_of_environment().is_some();
-        let shown = if has_own { self.clone() } else { kept.clone() };
+        let shown = if self.identify_caller() { self.clone() } else { kept.clone() };
         Self {
             ca_file: self.ca_file.or(kept.ca_file),
             server_name: self.server_name.or(kept.server_name),

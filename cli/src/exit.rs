@@ -9,6 +9,9 @@ use geminga_client::{
 
 use super::output::printable;
 
+/// The next command after UNAUTHENTICATED.
+pub(crate) const CHECK_CREDENTIALS: &str = "geminga auth whoami --help";
+
 /// Exit codes. They are part of the contract: scripts act on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
@@ -37,13 +40,16 @@ pub struct Failure {
     pub next: String,
     /// The failed operation may have taken effect anyway.
     pub is_uncertain: bool,
+    /// The server has answered since, so its address is not at fault.
+    pub(crate) is_answered: bool,
     /// Nobody reads the output any more: end without a message.
     quiet: bool,
 }
 
 impl Failure {
     pub fn new(code: Code, message: impl Into<String>, next: impl Into<String>) -> Self {
-        Self { code, message: message.into(), next: next.into(), is_uncertain: false, quiet: false }
+        let (message, next) = (message.into(), next.into());
+        Self { code, message, next, is_uncertain: false, is_answered: false, quiet: false }
     }
 
     pub fn failed(message: impl Into<String>) -> Self {
@@ -128,11 +134,11 @@ impl From<Error> for Failure {
                 };
                 Self::new(Code::Unavailable, error.to_string(), next)
             }
-            Error::NotSent { .. } => Self::new(
-                Code::Unavailable,
-                error.to_string(),
-                named_in(&error, "geminga topic ls"),
-            ),
+            Error::NotSent { trouble, .. } => {
+                let silent = "\n  The broker named no cause. It may be unable to load a segment of the topic.";
+                let message = format!("{error}{}", if trouble.is_none() { silent } else { "" });
+                Self::new(Code::Unavailable, message, named_in(&error, "geminga cluster status"))
+            }
             Error::NotHeld(_) => {
                 Self::new(Code::Refused, error.to_string(), "geminga explain INVALID_HANDLE")
             }
@@ -211,7 +217,8 @@ fn next_of(reason: Reason) -> String {
         Reason::MirrorNotReady => "geminga mirror status MIRROR".into(),
         Reason::IncompatibleSchema => "geminga schema check SUBJECT FILE".into(),
         Reason::OrderAtRisk => "geminga topic split TOPIC SEGMENT --dry-run".into(),
-        Reason::Unauthenticated => "geminga auth whoami --help".into(),
+        Reason::SegmentLoading => "geminga cluster status".into(),
+        Reason::Unauthenticated => CHECK_CREDENTIALS.into(),
         other => format!("geminga explain {}", other.as_str()),
     }
 }

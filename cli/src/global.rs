@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_client::{Client, ClientBuilder, Error};
 
-use crate::{Code, Failure, Format, context, credentials, output};
+use crate::{Code, Failure, Format, context, credentials, exit::CHECK_CREDENTIALS, output};
 
 /// The options that every command accepts.
 #[derive(Clone, Debug, clap::Args)]
@@ -98,9 +98,17 @@ impl Global {
         self.named(error.into())
     }
 
-    /// Adds the context's name if its server cannot be reached: the user never typed that address.
+    /// Adds the context's name if its server cannot be reached: the user never typed that address. Tells a user without
+    /// credentials where the admin's token is.
     pub fn named(&self, mut failure: Failure) -> Failure {
+        if failure.next == CHECK_CREDENTIALS
+            && let Ok(given) = self.server().and_then(|server| self.credentials_for(&server))
+            && !given.identify_caller()
+        {
+            failure.next = credentials::admin_token_advice();
+        }
         if failure.code == Code::Unavailable
+            && !failure.is_answered
             && self.server.is_none()
             && !failure.message.contains(OF_CONTEXT)
             && let Ok(Some((name, _))) = context::current()

@@ -14,6 +14,7 @@ pub mod apply;
 mod archive;
 pub mod args;
 mod balance;
+mod cause;
 mod check;
 mod clients;
 pub mod cluster;
@@ -157,7 +158,14 @@ pub enum Command {
 pub type RunningCommand<'a> = LocalBoxFuture<'a, Result<(), Failure>>;
 
 pub fn run(command: Command, global: &Global) -> RunningCommand<'_> {
-    Box::pin(dispatch(command, global))
+    #[cfg(feature = "kubernetes")]
+    if matches!(command, Command::Kube(_)) {
+        return Box::pin(dispatch(command, global)); // it has no server to ask for a cause
+    }
+    Box::pin(async move {
+        let Err(failure) = Box::pin(dispatch(command, global)).await else { return Ok(()) };
+        Err(Box::pin(cause::with_cause(failure, global)).await)
+    })
 }
 
 async fn dispatch(command: Command, global: &Global) -> Result<(), Failure> {

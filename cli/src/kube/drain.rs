@@ -114,6 +114,13 @@ fn lowered(
         );
         return Err(Failure::new(Code::NotFound, words, "geminga kube status"));
     };
+    if cluster.spec.stopped {
+        let words = format!(
+            "cluster {} is stopped, and a drain needs its bookies: start it first",
+            pool.spec.cluster
+        );
+        return Err(Failure::new(Code::Refused, words, "geminga kube status"));
+    }
     let others = pools.iter().filter(|other| {
         other.spec.cluster == pool.spec.cluster && other.name_any() != pool.name_any()
     });
@@ -318,6 +325,14 @@ mod tests {
         assert_eq!(lowered(&args(None, false), from_ref(&three)), Err(Code::Refused));
         assert_eq!(lowered(&args(None, false), &[three, other]), Ok(2), "another pool's count");
         assert_eq!(lowered(&args(Some(5), false), &[five]), Err(Code::Usage), "not fewer");
+    }
+
+    #[test]
+    fn a_drain_that_a_stopped_cluster_could_never_finish_is_refused() {
+        let (five, mut stopped) = (pool("main", 5), cluster());
+        stopped.spec.stopped = true;
+        let lowered = lowered(&args(None, true), &five, from_ref(&five), Some(&stopped));
+        assert_eq!(lowered.map_err(|failure| failure.code), Err(Code::Refused));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use geminga_operator::{
     controllers::{marks::Marks, pool::plan::ordinal},
-    crd::{BookiePool, REPLACE, ReplaceRequest, Replacement, ReplacementState},
+    crd::{BookiePool, REPLACE, Reason, ReplaceRequest, Replacement, ReplacementState},
     workloads::set_name,
 };
 use geminga_runtime::units::Period;
@@ -108,6 +108,11 @@ async fn request(
         );
         let words = format!("pool {name} is paused or in a dry run");
         return Err(Failure::new(Code::Refused, words, next));
+    }
+    let mut conditions = pool.status.iter().flat_map(|status| &status.conditions);
+    if conditions.any(|it| matches!(it.reason, Reason::Stopping | Reason::Stopped)) {
+        let words = format!("cluster {} is stopped: start it first", pool.spec.cluster);
+        return Err(Failure::new(Code::Refused, words, format!("geminga kube status{flags}")));
     }
     let other = answer_of(pool)
         .filter(|last| last.state == ReplacementState::Replacing)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use geminga_runtime::units::Period;
 use tokio::time::{Instant, sleep};
 
-use self::facts::State;
+use self::facts::{Goal, State};
 pub(super) use self::view::drain_words;
 use super::Access;
 use crate::{Code, Failure, Format, output};
@@ -17,14 +17,14 @@ use crate::{Code, Failure, Format, output};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 everything is Ready, 7 something is not, 3 there is no such cluster, 4 Kubernetes refused, 5 no answer";
+Exit codes: 0 everything is Ready or stopped, 7 something is not, 3 there is no such cluster, 4 Kubernetes refused, 5 no answer";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StatusArgs {
     /// Only this GemingaCluster, with its pools and the resources that refer to it.
     name: Option<String>,
-    /// Wait until everything is Ready.
+    /// Wait until everything is Ready or stopped, and the operator has nothing left to do.
     #[arg(long)]
     wait_ready: bool,
     /// Timeout for --wait-ready.
@@ -34,6 +34,7 @@ pub(crate) struct StatusArgs {
 
 pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.0;
+    let goal = if args.wait_ready { Goal::Settled } else { Goal::Ready };
     let mut reported = String::new();
     let state = loop {
         let state = State::read(access, args.name.as_deref()).await;
@@ -41,7 +42,7 @@ pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> R
             break state?;
         }
         let words = match state {
-            Ok(state) => match state.first_trouble() {
+            Ok(state) => match state.first_trouble(goal) {
                 None => break state,
                 Some(trouble) => trouble,
             },
@@ -61,7 +62,7 @@ pub(super) async fn run(args: &StatusArgs, access: &Access, format: Format) -> R
         Format::Table => output::line(&view::text(&state))?,
         Format::Json | Format::Yaml => output::document(format, &state)?,
     }
-    match state.first_trouble() {
+    match state.first_trouble(goal) {
         None => Ok(()),
         Some(trouble) => {
             let words = if args.wait_ready {

@@ -35,12 +35,18 @@ const EVENTS_MAX: u32 = 1_000;
 #[derive(Debug, Default, Serialize)]
 pub(super) struct State {
     pub(super) ready: bool,
+    /// Everything is Ready or stopped, and the operator has nothing left to do.
+    pub(super) settled: bool,
     pub(super) clusters: Vec<Cluster>,
     pub(super) connections: Vec<ObjectState>,
     /// The number of tenants, namespaces, topics and subscriptions.
     pub(super) objects: usize,
     /// Objects that are not Ready, and pools whose cluster does not exist.
     pub(super) not_ready: Vec<ObjectState>,
+    /// Objects that are Ready, and that the operator is still working on.
+    pub(super) in_progress: Vec<ObjectState>,
+    /// The number of objects that wait for their stopped cluster.
+    pub(super) objects_stopped: usize,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -48,6 +54,7 @@ pub(super) struct State {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Said {
     pub(super) ready: ConditionStatus,
+    pub(super) reconciling: bool,
     pub(super) stalled: bool,
     pub(super) reason: Option<Reason>,
     pub(super) message: String,
@@ -125,11 +132,41 @@ pub(super) struct Warning {
     pub(super) times: i32,
 }
 
+/// What every object must reach. A cluster that is stopped as its spec says is no trouble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    Ready,
+    /// Ready, with nothing left to do: a cluster is also Ready between two pods of a rolling update.
+    Settled,
+}
+
+impl Cluster {
+    /// The next step for a reason whose message alone does not lead on.
+    pub(super) fn next(&self) -> Option<String> {
+        let Self { namespace, name, .. } = self;
+        Some(match self.said.reason? {
+            Reason::SegmentsUnavailable => {
+                format!("kubectl exec -n {namespace} deploy/{name}-broker -- geminga doctor")
+            }
+            Reason::SharedNode => format!(
+                "run a bookie on another node; kubectl get pods -n {namespace} -o wide -l {CLUSTER_LABEL}={name}"
+            ),
+            Reason::Stopped => {
+                "to start it, set spec.stopped, or the chart's value stopped, to false".to_owned()
+            }
+            Reason::Stopping | Reason::ChangingSecurity => {
+                format!("geminga kube status {name} -n {namespace} --wait-ready")
+            }
+            _ => return None,
+        })
+    }
+}
+
 impl Said {
     fn of(meta: &ObjectMeta, conditions: &[Condition]) -> Self {
         let find = |type_| conditions.iter().find(|condition| condition.type_ == type_);
-        let stalled =
-            find(ConditionType::Stalled).filter(|found| found.status == ConditionStatus::True);
+        let holding = |type_| find(type_).filter(|found| found.status == ConditionStatus::True);
+        let stalled = holding(ConditionType::Stalled);
         let Some(ready) = find(ConditionType::Ready) else { return Self::unseen() };
         if ready.observed_generation < meta.generation.unwrap_or_default() {
             return Self::unseen();
@@ -137,6 +174,7 @@ impl Said {
         let weightiest = stalled.unwrap_or(ready);
         Self {
             ready: ready.status,
+            reconciling: holding(ConditionType::Reconciling).is_some(),
             stalled: stalled.is_some(),
             reason: Some(weightiest.reason),
             message: weightiest.message.clone(),
@@ -146,6 +184,7 @@ impl Said {
     fn unseen() -> Self {
         Self {
             ready: ConditionStatus::Unknown,
+            reconciling: true,
             stalled: false,
             reason: None,
             message: "the operator has not reconciled it yet".into(),
@@ -154,6 +193,14 @@ impl Said {
 
     fn is_ready(&self) -> bool {
         self.ready == ConditionStatus::True && !self.stalled
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.reason == Some(Reason::Stopped) && !self.stalled
+    }
+
+    fn meets(&self, goal: Goal) -> bool {
+        (self.is_ready() || self.is_stopped()) && (goal == Goal::Ready || !self.reconciling)
     }
 
     /// The reason and its message.
@@ -224,7 +271,9 @@ impl State {
         state.rulings::<Grant>(access, name).await?;
         state.rulings::<Principal>(access, name).await?;
         state.warnings = warnings(access, &state, name).await;
-        state.ready = state.first_trouble().is_none();
+        let is_any_stopped = state.clusters.iter().any(|cluster| cluster.said.is_stopped());
+        state.ready = state.first_trouble(Goal::Ready).is_none() && !is_any_stopped;
+        state.settled = state.first_trouble(Goal::Settled).is_none();
         Ok(state)
     }
 
@@ -263,43 +312,58 @@ impl State {
         Ok(())
     }
 
-    /// Counts an object of the cluster in question, and keeps it if it is not Ready.
+    /// Counts an object of the cluster in question, and keeps it unless it is settled.
     fn count(&mut self, object: ObjectState, of: &ClusterRef, name: Option<&str>) {
         if name.is_none_or(|name| of.kind == ClusterKind::GemingaCluster && of.name == name) {
             self.objects += 1;
-            if !object.said.is_ready() {
+            let is_its_stopped = |cluster: &Cluster| {
+                of.kind == ClusterKind::GemingaCluster
+                    && (&cluster.namespace, &cluster.name) == (&object.namespace, &of.name)
+                    && cluster.said.is_stopped()
+            };
+            if !object.said.stalled && self.clusters.iter().any(is_its_stopped) {
+                self.objects_stopped += 1;
+            } else if !object.said.is_ready() {
                 self.not_ready.push(object);
+            } else if object.said.reconciling {
+                self.in_progress.push(object);
             }
         }
     }
 
-    /// The first object that is not Ready, in words.
-    pub(super) fn first_trouble(&self) -> Option<String> {
+    /// The first object that has not reached the goal, in words.
+    pub(super) fn first_trouble(&self, goal: Goal) -> Option<String> {
+        let trouble = |kind: &str, name: &str, said: &Said| {
+            (!said.meets(goal)).then(|| format!("{kind}/{name}: {}", said.words()))
+        };
         let of_clusters = self.clusters.iter().find_map(|cluster| {
             trouble("GemingaCluster", &cluster.name, &cluster.said).or_else(|| {
-                cluster.pools.iter().find_map(|pool| trouble("BookiePool", &pool.name, &pool.said))
+                let counts = |pool: &&Pool| pool.said.stalled || !cluster.said.is_stopped();
+                cluster
+                    .pools
+                    .iter()
+                    .filter(counts)
+                    .find_map(|pool| trouble("BookiePool", &pool.name, &pool.said))
             })
         });
-        let mut others = self.connections.iter().chain(&self.not_ready);
+        let mut others = self.connections.iter().chain(&self.not_ready).chain(&self.in_progress);
         of_clusters
             .or_else(|| others.find_map(|object| trouble(&object.kind, &object.name, &object.said)))
     }
 
     /// The command that tells more about the first trouble.
     pub(super) fn next(&self, flags: &str) -> String {
+        let is_unavailable = |it: &&Cluster| it.said.reason == Some(Reason::SegmentsUnavailable);
         let pods = self.clusters.iter().flat_map(|cluster| {
             cluster.pods_not_ready.iter().map(move |pod| (&cluster.namespace, &pod.pod))
         });
         match pods.into_iter().next() {
             Some((namespace, pod)) => format!("kubectl describe pod -n {namespace} {pod}"),
             None if self.clusters.is_empty() => format!("geminga kube plan{flags}"),
-            None => format!("geminga kube status --wait-ready{flags}"),
+            None => (self.clusters.iter().find(is_unavailable).and_then(Cluster::next))
+                .unwrap_or_else(|| format!("geminga kube status --wait-ready{flags}")),
         }
     }
-}
-
-fn trouble(kind: &str, name: &str, said: &Said) -> Option<String> {
-    (!said.is_ready()).then(|| format!("{kind}/{name}: {}", said.words()))
 }
 
 fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -> Cluster {
@@ -315,7 +379,8 @@ fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -
     };
     let said = Said::of(&cluster.metadata, &status.conditions);
     let under_way =
-        [Reason::Rolling, Reason::RollBlocked, Reason::WaitingForBookies].map(Option::Some);
+        [Reason::Rolling, Reason::RollBlocked, Reason::WaitingForBookies, Reason::ChangingSecurity]
+            .map(Option::Some);
     let rolls = |said: &Said| under_way.contains(&said.reason);
     Cluster {
         rolling: rolls(&said) || pools.iter().any(|pool| rolls(&pool.said)),

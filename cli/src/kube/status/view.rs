@@ -19,16 +19,21 @@ pub(super) fn text(state: &State) -> String {
         let head = format!("connection {}/{}", thing.namespace, thing.name);
         row(&mut out, 0, &head, &verdict(&thing.said));
     }
-    let ready = state.objects.saturating_sub(state.not_ready.len());
+    let ready = state.objects.saturating_sub(state.not_ready.len() + state.objects_stopped);
     if state.objects > 0 {
-        row(&mut out, 0, "objects", &format!("{ready} of {} ready", state.objects));
+        let stopped = match state.objects_stopped {
+            0 => String::new(),
+            count => format!(", {count} in a stopped cluster"),
+        };
+        row(&mut out, 0, "objects", &format!("{ready} of {} ready{stopped}", state.objects));
     }
-    for thing in state.not_ready.iter().take(SHOWN_MAX) {
+    for thing in state.not_ready.iter().chain(&state.in_progress).take(SHOWN_MAX) {
         let head = format!("{} {}/{}", thing.kind, thing.namespace, thing.name);
         row(&mut out, 1, &head, &verdict(&thing.said));
     }
-    if state.not_ready.len() > SHOWN_MAX {
-        row(&mut out, 1, "and more", &format!("{}", state.not_ready.len() - SHOWN_MAX));
+    if let more @ 1.. = (state.not_ready.len() + state.in_progress.len()).saturating_sub(SHOWN_MAX)
+    {
+        row(&mut out, 1, "and more", &more.to_string());
     }
     if !state.warnings.is_empty() {
         row(&mut out, 0, "warnings", "");
@@ -50,6 +55,9 @@ fn row(out: &mut String, depth: usize, head: &str, words: &str) {
 fn cluster_text(out: &mut String, cluster: &Cluster) {
     let head = format!("cluster {}/{}", cluster.namespace, cluster.name);
     row(out, 0, &head, &verdict(&cluster.said));
+    if let Some(next) = cluster.next() {
+        row(out, 1, "next", &next);
+    }
     row(out, 1, "image", &image(cluster));
     if cluster.upgrade.feature_level > 0 {
         row(out, 1, "feature level", &feature_level(cluster));
@@ -81,6 +89,9 @@ fn cluster_text(out: &mut String, cluster: &Cluster) {
 }
 
 fn verdict(said: &Said) -> String {
+    if said.is_stopped() {
+        return format!("stopped: {}", said.message);
+    }
     let ready = match (said.stalled, said.ready) {
         (true, _) => "stalled",
         (false, ConditionStatus::True) => "Ready",
