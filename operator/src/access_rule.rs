@@ -87,6 +87,10 @@ pub trait Ruling:
     fn secret(&self) -> Option<&SecretSpec> {
         None
     }
+    /// The home namespace that the object requests.
+    fn home(&self) -> Option<&str> {
+        None
+    }
     /// Whether the credentials in its Secret may be valid.
     fn holds_secret(&self) -> bool {
         self.status().is_some_and(|status| status.secret.is_some())
@@ -142,5 +146,9 @@ impl Ruling for crd::Principal {
 
     fn secret(&self) -> Option<&SecretSpec> {
         self.spec.secret.as_ref()
+    }
+
+    fn home(&self) -> Option<&str> {
+        self.spec.home_namespace.as_deref()
     }
 }

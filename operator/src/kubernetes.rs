@@ -154,12 +154,23 @@ impl<'a> Namespace<'a> {
         name: &str,
         status: &impl Serialize,
     ) -> kube::Result<()> {
+        self.write_status_of(&ApiResource::erase::<K>(&()), name, status).await
+    }
+
+    /// The same for a kind that is chosen at run time.
+    pub(crate) async fn write_status_of(
+        &self,
+        kind: &ApiResource,
+        name: &str,
+        status: &impl Serialize,
+    ) -> kube::Result<()> {
+        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), self.name, kind);
         let object = json!({
-            "apiVersion": K::api_version(&()), "kind": K::kind(&()),
+            "apiVersion": kind.api_version, "kind": kind.kind,
             "metadata": {"name": name}, "status": status,
         });
         let params = PatchParams::apply(FIELD_MANAGER).force();
-        self.untyped::<K>().patch_status(name, &params, &Patch::Apply(&object)).await.map(drop)
+        api.patch_status(name, &params, &Patch::Apply(&object)).await.map(drop)
     }
 
     /// Adds or removes our finalizer; others stay. Refused if the object changed since it was read.

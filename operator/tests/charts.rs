@@ -25,9 +25,8 @@ fn words(lines: &[&str], at: usize, key: &str) -> Option<Vec<String>> {
     Some(below.map_while(|line| line.strip_prefix("- ")).map(clean).collect())
 }
 
-#[test]
-fn the_operator_has_these_rights_and_no_others() {
-    let text = chart("geminga-operator/templates/rbac.yaml");
+/// The verbs on each resource in a template, sorted.
+fn rights(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let mut rights: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let (mut groups, mut resources) = (Vec::new(), Vec::new());
@@ -50,6 +49,27 @@ fn the_operator_has_these_rights_and_no_others() {
         let verbs: Vec<&str> = verbs.iter().map(String::as_str).collect();
         shown.push(format!("{resource}: {}", verbs.join(" ")));
     }
+    shown.sort();
+    shown
+}
+
+#[test]
+fn in_a_client_namespace_the_operator_has_these_rights_and_no_others() {
+    let text = chart("geminga-cluster/templates/client-namespaces.yaml");
+    let (of_operator, _) = text.split_once("# Whoever has").expect("the teams' role");
+    let expected = [
+        "/namespaces: get",
+        "/secrets: create get update",
+        "events.k8s.io/events: create patch",
+        "geminga.io/gemingaaccesses/status: patch",
+        "geminga.io/gemingaaccesses: get list watch",
+    ];
+    assert_eq!(rights(of_operator), expected);
+}
+
+#[test]
+fn the_operator_has_these_rights_and_no_others() {
+    let shown = rights(&chart("geminga-operator/templates/rbac.yaml"));
     let ours = |kind: &str, more: &str| format!("geminga.io/{kind}: get list {more}watch");
     let status = |kind: &str| format!("geminga.io/{kind}/status: patch");
     let mut expected = vec![
@@ -70,7 +90,14 @@ fn the_operator_has_these_rights_and_no_others() {
         "geminga.io/gemingaclusters/finalizers: update".to_owned(),
     ];
     // Of the kinds without a finalizer it changes the status alone.
-    for kind in ["bookiepools", "gemingaclusters", "gemingaconnections", "mirrors", "schemas"] {
+    for kind in [
+        "bookiepools",
+        "gemingaaccesses",
+        "gemingaclusters",
+        "gemingaconnections",
+        "mirrors",
+        "schemas",
+    ] {
         expected.extend([ours(kind, ""), status(kind)]);
     }
     for kind in [
@@ -88,7 +115,6 @@ fn the_operator_has_these_rights_and_no_others() {
         expected.extend([ours(kind, "patch "), status(kind)]);
     }
     expected.sort();
-    shown.sort();
     assert_eq!(shown, expected);
 }
 

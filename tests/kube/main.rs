@@ -15,6 +15,7 @@ mod access;
 mod admission;
 mod amqp;
 mod apiserver;
+mod applications;
 mod certificates;
 mod charts;
 mod command;

@@ -14,9 +14,9 @@ use crate::{
     harness::eventually, secure::Release,
 };
 
-type Entries = BTreeMap<String, String>;
+pub(crate) type Entries = BTreeMap<String, String>;
 
-const ALL: &str = "amqp kafka management pulsar rocketmq token";
+pub(crate) const ALL: &str = "amqp kafka management pulsar rocketmq token";
 const PULSAR_KEY: &str = "a key of thirty-two bytes or more";
 
 fn user(name: &str, secret: &Value) -> Value {
@@ -39,7 +39,7 @@ impl Release {
     }
 
     /// The ways of logging in that accept this Secret.
-    async fn logins(&self, secret: &Entries) -> String {
+    pub(crate) async fn logins(&self, secret: &Entries) -> String {
         let input = json!({
             "secret": secret, "ca": published(&self.kubernetes, "demo").await,
             "ports": {"grpc": self.port, "kafka": self.kafka, "pulsar": self.pulsar, "amqp": self.amqp, "management": self.management},
@@ -51,7 +51,7 @@ impl Release {
         ran(python).await.exits(0).out.trim().to_owned()
     }
 
-    async fn admin_as(&self, token: &str) -> Admin {
+    pub(crate) async fn admin_as(&self, token: &str) -> Admin {
         self.client().await.token(token).build().await.expect("a client").admin()
     }
 
@@ -100,6 +100,8 @@ async fn rotation_and_drift(release: &Release) -> Vec<Entries> {
     }
     let first = release.secret(SECRET).await;
     assert_eq!(release.logins(&first).await, ALL);
+    assert_eq!(first["ca.crt"], published(&release.kubernetes, "demo").await);
+    assert_eq!(first["bootstrap.servers"], "demo-kafka.messaging.svc:9092");
     let me = release.admin_as(&first["token"]).await.who_am_i().await.expect("known");
     assert_eq!(
         (me.home_namespace.as_str(), me.grants.len()),
@@ -208,6 +210,7 @@ async fn a_tenants_own_user(release: &Release) {
         release.ready("Principal", "app", through("user:public/app", home)).await;
         let secret = release.secret("app").await;
         assert_eq!((secret["username"].as_str(), secret.get("secret-key")), ("public/app", None));
+        assert!(secret["uri"] == release.address() && secret.contains_key("ca.crt"));
         let me = release.admin_as(&secret["token"]).await.who_am_i().await.expect("known");
         assert_eq!(me.home_namespace, home);
     }

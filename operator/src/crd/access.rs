@@ -1,5 +1,7 @@
 //! `Grant` and `Principal`.
 
+use std::collections::BTreeMap;
+
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -86,13 +88,19 @@ pub struct PrincipalSpec {
     pub disabled: bool,
 }
 
-/// A user's Secret, with the keys username, password, token, secret-key and sasl.jaas.config.
+/// A user's Secret, with the keys username, password, token, secret-key and sasl.jaas.config, and the cluster's CA and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretSpec {
     /// The Secret's name. A Secret that was not generated for this object is left alone.
     #[schemars(length(max = 253), regex(pattern = r"^[a-z0-9][-.a-z0-9]*$"))]
     pub name: String,
+    /// Labels of the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations of the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     /// An existing password; absent: a random one. Its Secret needs the annotation geminga.io/principal with this object's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_from: Option<SecretKeyRef>,
@@ -111,7 +119,7 @@ pub struct SecretSpec {
     pub grace_ms: i64,
 }
 
-fn day_ms() -> i64 {
+pub(super) fn day_ms() -> i64 {
     86_400_000
 }
 
@@ -129,7 +137,7 @@ pub struct SecretStatus {
     pub token_hashes: Vec<String>,
 }
 
-/// The observed state of a grant or a principal.
+/// The observed state of a Grant, a Principal or a GemingaAccess.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessStatus {
@@ -139,7 +147,7 @@ pub struct AccessStatus {
     /// The rules that this object maintains on the server. Rules that are removed from the spec are revoked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
-    /// Present while the credentials in the Secret of a Principal may be valid.
+    /// Present while the credentials in its Secret may be valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<SecretStatus>,
     /// With geminga.io/dry-run: what would be done, in order.

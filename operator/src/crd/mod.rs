@@ -39,20 +39,16 @@ pub use amqp::{
     AmqpBinding, AmqpBindingSpec, AmqpExchange, AmqpExchangeSpec, AmqpPolicy, AmqpPolicySpec,
     AmqpQueue, AmqpQueueSpec,
 };
-pub use client_access::ClientNamespace;
-pub use cluster::{
-    BackupSpec, BrokerSpec, BrokerStatus, EtcdSpec, GemingaCluster, GemingaClusterSpec,
-    GemingaClusterStatus, LedgerSpec, ServiceSpec, ServiceType, TieringSpec, ZoneStatus,
+pub use client_access::{
+    AccessClusterRef, AccessGrant, AccessSecretSpec, ClientNamespace, GemingaAccess,
+    GemingaAccessSpec,
 };
+pub use cluster::*;
 pub use conditions::{Condition, ConditionStatus, ConditionType, Reason, StatusReport};
 pub use connection::{GemingaConnection, GemingaConnectionSpec, GemingaConnectionStatus};
 pub use fields::Fields;
 pub use listeners::{Addressing, GrpcListenerSpec, ListenerSpec, ListenersSpec};
-pub(crate) use maintenance::OPERATOR_VERSION;
-pub use maintenance::{
-    DeletedPool, ImageLevel, MaintenanceSpec, REPLACE, RESTART, ReplaceRequest, Replacement,
-    ReplacementState, UpgradeStatus,
-};
+pub use maintenance::*;
 pub use mirror::{GemingaSourceSpec, KafkaSourceSpec, Mirror, MirrorSpec, MirrorStatus};
 pub use namespace::{TopicNamespace, TopicNamespaceSpec};
 pub use network::{IpFamily, TrafficPolicy};
@@ -60,16 +56,12 @@ pub(crate) use policies::own_values;
 pub use policies::{
     BacklogActionSpec, PolicySpec, PolicyValues, SchemaValidationSpec, on_the_wire, policy_in_spec,
 };
-pub use pool::{BookiePool, BookiePoolSpec, BookiePoolStatus, DrainNote, StorageSpec};
-pub use reference::{
-    ClusterKind, ClusterRef, DeletionPolicy, PullPolicy, ResourceStatus, Resources, SecretKeyRef,
-};
+pub use pool::*;
+pub use reference::*;
 pub use schema::{
     Compatibility, Schema, SchemaKind, SchemaReferenceSpec, SchemaSpec, SchemaStatus,
 };
-pub use security::{
-    AUDIENCE, AuthMode, AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, TlsMode, TlsSpec,
-};
+pub use security::*;
 pub use subscription::{
     OnExpiry, OnOverflow, StartAt, Subscription, SubscriptionKind, SubscriptionSpec,
 };
@@ -103,6 +95,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         Schema::crd(),
         Grant::crd(),
         Principal::crd(),
+        GemingaAccess::crd(),
         AmqpPolicy::crd(),
         AmqpExchange::crd(),
         AmqpQueue::crd(),

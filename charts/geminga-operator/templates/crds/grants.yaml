@@ -103,7 +103,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: The observed state of a grant or a principal.
+            description: The observed state of a Grant, a Principal or a GemingaAccess.
             nullable: true
             properties:
               conditions:
@@ -154,6 +154,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -205,7 +206,7 @@ spec:
                   type: string
                 type: array
               secret:
-                description: Present while the credentials in the Secret of a Principal may be valid.
+                description: Present while the credentials in its Secret may be valid.
                 nullable: true
                 properties:
                   changedAtMs:

@@ -95,12 +95,22 @@ spec:
                   replace the user's other passwords and secret keys.
                 nullable: true
                 properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the Secret.
+                    type: object
                   graceMs:
                     default: 86400000
                     description: The time for which replaced credentials stay valid, in milliseconds.
                     format: int64
                     minimum: 0.0
                     type: integer
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the Secret.
+                    type: object
                   name:
                     description: >-
                       The Secret's name. A Secret that was not generated for this object is left
@@ -179,7 +189,7 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: The observed state of a grant or a principal.
+            description: The observed state of a Grant, a Principal or a GemingaAccess.
             nullable: true
             properties:
               conditions:
@@ -230,6 +240,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -281,7 +292,7 @@ spec:
                   type: string
                 type: array
               secret:
-                description: Present while the credentials in the Secret of a Principal may be valid.
+                description: Present while the credentials in its Secret may be valid.
                 nullable: true
                 properties:
                   changedAtMs:

@@ -1,8 +1,9 @@
 //! Grants and principals: one controller for the two kinds.
 
+mod addresses;
 pub mod plan;
 pub(super) mod secret;
-mod user;
+pub(super) mod user;
 
 use kube::ResourceExt;
 
@@ -78,7 +79,7 @@ async fn planned<K: Ruling>(
     if let Some(spec) = object.secret()
         && decided.report.reason == Reason::AsSpecified
     {
-        match User::of(object).plan(spec, secret.as_ref(), context).await {
+        match User::of(object).plan_if_sole(spec, secret.as_ref(), context).await {
             Ok((action, report)) => {
                 decided.actions.extend(action);
                 decided.report = report;

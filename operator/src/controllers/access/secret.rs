@@ -1,8 +1,10 @@
-//! Decides which Secrets a Principal may use, what its own contains, and its next step. Pure.
+//! Decides which Secrets a Principal or a GemingaAccess may use, what its own contains, and its next step. Pure.
 //!
 //! ```text
 //! the Secret or the server differs ─► Issue: old and new credentials are valid ─► graceMs later, Retire: only the new ones
 //! ```
+
+use std::collections::BTreeMap;
 
 use geminga_proto::{
     access::TokenHash,
@@ -22,10 +24,15 @@ const READER: &str = "geminga.io/principal";
 /// Annotations of a generated Secret.
 const GENERATED_FOR: &str = "geminga.io/generated-for";
 const ROTATION: &str = "geminga.io/rotation";
+/// The keys of the labels and annotations that came from the spec, and are removed when they leave it.
+const LABELS: &str = "geminga.io/labels";
+const ANNOTATIONS: &str = "geminga.io/annotations";
 
 /// The server's limit on a user's passwords and secret keys.
 const CREDENTIALS_MAX: usize = 8;
 
+pub(super) const USERNAME: &str = "username";
+const JAAS: &str = "sasl.jaas.config";
 pub(super) const PASSWORD: &str = "password";
 pub(super) const SECRET_KEY: &str = "secret-key";
 pub(super) const TOKEN: &str = "token";
@@ -55,7 +62,70 @@ pub(super) fn offered(
     })
 }
 
-/// A Principal's Secret and its user. It has no `Debug`, since it holds credentials.
+/// The live Secret, which is empty if there is none, and the same with the metadata that it should have.
+pub(super) fn claim(
+    owner: &OwnerReference,
+    spec: &SecretSpec,
+    live: Option<Secret>,
+) -> Result<(Secret, Secret), StatusReport> {
+    let reserved = [GENERATED_FOR, ROTATION, LABELS, ANNOTATIONS];
+    if let Some(key) = reserved.into_iter().find(|key| spec.annotations.contains_key(*key)) {
+        let why = format!("the operator sets {key}: remove it from spec.secret.annotations");
+        return Err(StatusReport::stalled(false, Reason::InvalidSpec, why));
+    }
+    let generated_for = match owner.kind.as_str() {
+        "Principal" => owner.name.clone(),
+        kind => format!("{kind}/{}", owner.name),
+    };
+    // A Secret that was restored from a backup has no owner.
+    let is_ours = |live: &Secret| {
+        live.annotations().get(GENERATED_FOR) == Some(&generated_for)
+            && live.owner_references().iter().all(|other| other.uid == owner.uid)
+    };
+    if !live.as_ref().is_none_or(is_ours) {
+        let why = format!(
+            "the Secret {} was not generated for this object, and is left alone: change spec.secret.name",
+            spec.name
+        );
+        return Err(StatusReport::stalled(false, Reason::Conflict, why));
+    }
+    let live = live.unwrap_or_default();
+    let mut wanted = live.clone();
+    wanted.metadata.name = Some(spec.name.clone());
+    wanted.metadata.owner_references = Some(vec![owner.clone()]);
+    let before = |list: &str| live.annotations().get(list).map_or("", String::as_str);
+    replace(wanted.labels_mut(), before(LABELS), &spec.labels);
+    // The API server returns no empty map.
+    wanted.metadata.labels.take_if(|labels| labels.is_empty());
+    let annotations = wanted.annotations_mut();
+    replace(annotations, before(ANNOTATIONS), &spec.annotations);
+    for (list, given) in [(LABELS, &spec.labels), (ANNOTATIONS, &spec.annotations)] {
+        let keys: Vec<&str> = given.keys().map(String::as_str).collect();
+        annotations.remove(list);
+        annotations.extend((!keys.is_empty()).then(|| (list.to_owned(), keys.join(","))));
+    }
+    annotations.insert(GENERATED_FOR.to_owned(), generated_for);
+    annotations.insert(ROTATION.to_owned(), spec.rotation.to_string());
+    Ok((live, wanted))
+}
+
+/// Replaces the entries whose keys `before` lists. Those of other tools stay.
+fn replace(all: &mut BTreeMap<String, String>, before: &str, given: &BTreeMap<String, String>) {
+    all.retain(|key, _| !before.split(',').any(|old| old == key));
+    all.extend(given.clone());
+}
+
+pub(super) fn remove_credentials(secret: &mut Secret) {
+    for key in [USERNAME, PASSWORD, SECRET_KEY, TOKEN, JAAS] {
+        set(secret, key, None);
+    }
+}
+
+pub(super) fn has_same_credentials(one: &Secret, other: &Secret) -> bool {
+    [PASSWORD, SECRET_KEY, TOKEN].into_iter().all(|key| text(one, key) == text(other, key))
+}
+
+/// A generated Secret and its user. It has no `Debug`, since it holds credentials.
 pub(super) struct Seen {
     /// An empty one if there is none.
     pub(super) live: Secret,
@@ -72,24 +142,12 @@ impl Seen {
         live: Option<Secret>,
         user: pb::Principal,
     ) -> Result<Self, StatusReport> {
-        // A Secret that was restored from a backup has no owner.
-        let is_ours = |live: &Secret| {
-            live.annotations().get(GENERATED_FOR) == Some(&owner.name)
-                && live.owner_references().iter().all(|other| other.uid == owner.uid)
-        };
-        if !live.as_ref().is_none_or(is_ours) {
-            let why = format!(
-                "the Secret {} was not generated for this object, and is left alone: change spec.secret.name",
-                spec.name
-            );
-            return Err(StatusReport::stalled(false, Reason::Conflict, why));
-        }
-        let (live, rotation) = (live.unwrap_or_default(), spec.rotation.to_string());
+        let (live, mut wanted) = claim(owner, spec, live)?;
         let hash = text(&live, TOKEN).map(TokenHash::of);
         let token = hash.and_then(|hash| user.tokens.iter().find(|it| it.hash == hash.as_str()));
         let is_void = token.is_some_and(|token| token.created_at_ms < user.tokens_after_ms);
-        let rotates = is_void || live.annotations().get(ROTATION) != Some(&rotation);
-        let mut wanted = live.clone();
+        let rotates =
+            is_void || live.annotations().get(ROTATION) != wanted.annotations().get(ROTATION);
         for (key, stays) in
             [(PASSWORD, true), (SECRET_KEY, spec.rocketmq), (TOKEN, token.is_some())]
         {
@@ -97,10 +155,6 @@ impl Seen {
                 set(&mut wanted, key, None);
             }
         }
-        wanted.metadata.name = Some(spec.name.clone());
-        wanted.metadata.owner_references = Some(vec![owner.clone()]);
-        wanted.annotations_mut().insert(GENERATED_FOR.to_owned(), owner.name.clone());
-        wanted.annotations_mut().insert(ROTATION.to_owned(), rotation);
         Ok(Self { live, wanted, user })
     }
 
@@ -113,8 +167,8 @@ impl Seen {
             escaped(name),
             escaped(text(&self.wanted, PASSWORD).unwrap_or_default()),
         );
-        set(&mut self.wanted, "username", Some(name));
-        set(&mut self.wanted, "sasl.jaas.config", Some(&jaas));
+        set(&mut self.wanted, USERNAME, Some(name));
+        set(&mut self.wanted, JAAS, Some(&jaas));
     }
 
     pub(super) fn credentials(&self) -> Vec<pb::NewCredential> {
@@ -179,7 +233,40 @@ pub(super) fn ids(user: &pb::Principal) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn owner(kind: &str) -> OwnerReference {
+        OwnerReference { kind: kind.into(), name: "a".into(), ..OwnerReference::default() }
+    }
+
+    fn spec(entries: &[&str]) -> SecretSpec {
+        let map: BTreeMap<_, _> = entries.iter().map(|key| (*key, "1")).collect();
+        serde_json::from_value(json!({"name": "a", "labels": map, "annotations": map})).unwrap()
+    }
+
+    #[test]
+    fn labels_and_annotations_follow_the_spec_and_those_of_others_stay() {
+        let next = |entries, live| claim(&owner("Principal"), &spec(entries), live).unwrap().1;
+        let plain = next(&[], None);
+        let mut secret = next(&["x", "y"], Some(plain.clone()));
+        assert_eq!(next(&[], Some(secret.clone())), plain);
+        secret.labels_mut().insert("other".into(), "1".into());
+        let secret = next(&["y"], Some(secret));
+        assert_eq!(secret.labels().keys().collect::<Vec<_>>(), ["other", "y"]);
+        assert_eq!(["x", "y"].map(|key| secret.annotations().contains_key(key)), [false, true]);
+        let refusal = claim(&owner("Principal"), &spec(&[ROTATION]), None).unwrap_err();
+        assert_eq!(refusal.reason, Reason::InvalidSpec);
+    }
+
+    #[test]
+    fn a_restored_secret_belongs_to_one_kind() {
+        let mut restored = claim(&owner("Principal"), &spec(&[]), None).unwrap().1;
+        restored.metadata.owner_references = None;
+        let takes = |kind| claim(&owner(kind), &spec(&[]), Some(restored.clone())).is_ok();
+        assert_eq!(["Principal", "GemingaAccess"].map(takes), [true, false]);
+    }
 
     #[test]
     fn issuing_keeps_the_current_password_even_without_a_grace_period() {

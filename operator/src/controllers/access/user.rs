@@ -1,4 +1,4 @@
-//! Reads and writes the Secret of a Principal, and its credentials on the server.
+//! Reads and writes the Secret of a Principal or a GemingaAccess, and its credentials on the server.
 
 use std::sync::Arc;
 
@@ -8,30 +8,58 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference};
-use kube::ResourceExt;
+use kube::{ResourceExt, api::ApiResource};
 
 use super::{
+    addresses::Addresses,
     plan::Action,
-    secret::{PASSWORD, SECRET_KEY, Seen, TOKEN, ids, offered, set, text},
+    secret::{
+        PASSWORD, SECRET_KEY, Seen, TOKEN, claim, has_same_credentials, ids, offered,
+        remove_credentials, set, text,
+    },
 };
 use crate::{
     access_rule::{Rule, Ruling},
     controllers::context::{Context, Error},
-    crd::{self, AccessStatus, ClusterRef, Reason, SecretSpec, SecretStatus, StatusReport},
-    kubernetes::{Namespace, random_text},
-    server::Server,
+    crd::{
+        self, AccessStatus, ClusterKind, ClusterRef, GemingaAccess, GemingaCluster,
+        GemingaConnection, Reason, SecretSpec, SecretStatus, StatusReport,
+    },
+    kubernetes::{Namespace, Ours, random_text},
+    server::{Server, ServerError},
 };
 
-/// The user of a Principal.
-pub(super) struct User {
+/// The user of a Principal or a GemingaAccess.
+pub(crate) struct User {
     name: String,
+    home: Option<String>,
+    /// The namespace of the object and its Secret.
     namespace: String,
+    cluster_namespace: String,
     cluster: ClusterRef,
     owner: OwnerReference,
+    owner_kind: ApiResource,
 }
 
 impl User {
     pub(super) fn of(object: &impl Ruling) -> Self {
+        let namespace = object.namespace().unwrap_or_default();
+        let cluster = object.cluster_ref().clone();
+        Self::new(object, object.principal(), object.home(), namespace, cluster)
+    }
+
+    pub(crate) fn of_access(object: &GemingaAccess, name: &Principal) -> Self {
+        let (home, cluster) = (object.spec.home_namespace.as_deref(), &object.spec.cluster_ref);
+        Self::new(object, name.as_str(), home, cluster.namespace.clone(), cluster.local())
+    }
+
+    fn new<K: Ours>(
+        object: &K,
+        name: &str,
+        home: Option<&str>,
+        cluster_namespace: String,
+        cluster: ClusterRef,
+    ) -> Self {
         // Blocking the owner's deletion would need another permission.
         let owner = OwnerReference {
             name: object.name_any(),
@@ -39,16 +67,19 @@ impl User {
             ..object.controller_owner_ref(&()).unwrap_or_default()
         };
         Self {
-            name: object.principal().to_owned(),
+            name: name.to_owned(),
+            home: home.map(str::to_owned),
             namespace: object.namespace().unwrap_or_default(),
-            cluster: object.cluster_ref().clone(),
+            cluster_namespace,
+            cluster,
             owner,
+            owner_kind: ApiResource::erase::<K>(&()),
         }
     }
 
-    /// Reads only.
+    /// As [`Self::plan`], unless another Principal has this user's Secret.
     #[boxed]
-    pub(super) async fn plan(
+    pub(super) async fn plan_if_sole(
         &self,
         spec: &SecretSpec,
         noted: Option<&SecretStatus>,
@@ -69,12 +100,50 @@ impl User {
                 return Ok((None, StatusReport::stalled(false, Reason::Conflict, why)));
             }
         }
+        self.plan(spec, noted, context).await
+    }
+
+    /// Reads only.
+    #[boxed]
+    pub(crate) async fn plan(
+        &self,
+        spec: &SecretSpec,
+        noted: Option<&SecretStatus>,
+        context: &Context,
+    ) -> Result<(Option<Action>, StatusReport), Error> {
         Ok(self.observe(spec, context).await?.next(spec, noted, context.clock.now()))
+    }
+
+    /// The Secret without credentials, for a cluster that takes none; none if the live one is the same. Reads only.
+    #[boxed]
+    pub(crate) async fn changed_addresses(
+        &self,
+        spec: &SecretSpec,
+        context: &Context,
+    ) -> Result<Option<Secret>, Error> {
+        let live = context.secret(&self.namespace, &spec.name).await?;
+        let (live, mut wanted) = claim(&self.owner, spec, live).map_err(Error::Secret)?;
+        remove_credentials(&mut wanted);
+        self.addresses(context).await?.write(&mut wanted, self.home.as_deref());
+        Ok((wanted != live).then_some(wanted))
+    }
+
+    /// Writes that Secret.
+    #[boxed]
+    pub(crate) async fn write_addresses(
+        &self,
+        spec: &SecretSpec,
+        context: &Context,
+    ) -> Result<(), Error> {
+        if let Some(secret) = self.changed_addresses(spec, context).await? {
+            Namespace::new(&context.client, &self.namespace).write_secret(&secret, false).await?;
+        }
+        Ok(())
     }
 
     /// Takes the step that is due. It reads the Secrets again, so that no plan holds a credential.
     #[boxed]
-    pub(super) async fn update(
+    pub(crate) async fn update(
         &self,
         spec: &SecretSpec,
         status: &mut AccessStatus,
@@ -108,7 +177,26 @@ impl User {
         let name = Principal::parse(&self.name).map_err(|error| {
             Error::Secret(StatusReport::stalled(false, Reason::InvalidSpec, error.to_string()))
         })?;
-        Ok((context.reach(&self.namespace, &self.cluster).await?.server()?, name))
+        Ok((context.reach(&self.cluster_namespace, &self.cluster).await?.server()?, name))
+    }
+
+    #[boxed]
+    async fn addresses(&self, context: &Context) -> Result<Addresses, Error> {
+        let (namespace, name) = (&self.cluster_namespace, &self.cluster.name);
+        let kubernetes = Namespace::new(&context.client, namespace);
+        let gone = || ServerError::Unreachable("there is no such cluster".into());
+        match self.cluster.kind {
+            ClusterKind::GemingaCluster => {
+                let cluster = kubernetes.get::<GemingaCluster>(name).await?.ok_or_else(gone)?;
+                let map = cluster.tls_for_clients().map(|tls| tls.ca_config_map.as_str());
+                Ok(Addresses::of_cluster(&cluster, ca(namespace, map, context).await?))
+            }
+            ClusterKind::GemingaConnection => {
+                let spec = kubernetes.get::<GemingaConnection>(name).await?.ok_or_else(gone)?.spec;
+                let ca = ca(namespace, spec.ca_config_map.as_deref(), context).await?;
+                Ok(Addresses::of_servers(&spec.servers, ca))
+            }
+        }
     }
 
     #[boxed]
@@ -130,6 +218,7 @@ impl User {
             set(&mut seen.wanted, key, Some(&value));
         }
         seen.name_user(self.name.strip_prefix("user:").unwrap_or(&self.name));
+        self.addresses(context).await?.write(&mut seen.wanted, self.home.as_deref());
         Ok(seen)
     }
 
@@ -157,13 +246,13 @@ impl User {
                 .token_hashes
                 .retain(|old| *old != hash && user.tokens.iter().any(|it| it.hash == *old));
             noted.token_hashes.push(hash);
-            // An edit of the Secret's metadata must not extend the grace period.
-            if noted.credentials != ids(&user) || seen.live.data != secret.data {
+            // A change of the Secret's metadata or addresses must not extend the grace period.
+            if noted.credentials != ids(&user) || !has_same_credentials(&seen.live, &secret) {
                 noted.changed_at_ms = context.clock.now().0.cast_signed();
             }
             noted.credentials = ids(&user);
             noted.version.clear();
-            kubernetes.write_status::<crd::Principal>(&self.owner.name, &*status).await?;
+            kubernetes.write_status_of(&self.owner_kind, &self.owner.name, &*status).await?;
             let version = kubernetes.write_secret(&secret, false).await?;
             status.secret.get_or_insert_default().version = version;
             Ok(())
@@ -203,6 +292,15 @@ impl User {
         noted.token_hashes = vec![current];
         Ok(())
     }
+}
+
+async fn ca(
+    namespace: &str,
+    map: Option<&str>,
+    context: &Context,
+) -> Result<Option<String>, Error> {
+    let Some(map) = map else { return Ok(None) };
+    Ok(Some(context.ca(namespace, map).await?))
 }
 
 fn token_hash(secret: &Secret) -> String {
