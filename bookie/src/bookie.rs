@@ -3,11 +3,12 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use geminga_metadata::{LeaseKeeper, keys};
+use geminga_metadata::{LeaseId, LeaseKeeper, keys};
 use geminga_proto::ids::{Incarnation, LedgerId};
 use geminga_runtime::{boxed, random::Random, watch};
 
 use crate::{
+    auto_recovery::MisplacedCount,
     cookie,
     disk_guard::{self, DiskGuard},
     disk_health::STALLED_SECONDS,
@@ -33,6 +34,8 @@ pub const MAINTENANCE_THREADS: usize = 2;
 pub struct Bookie {
     disks: Disks,
     keeper: LeaseKeeper,
+    /// The lease of the last registration.
+    registered: watch::Receiver<Option<LeaseId>>,
 }
 
 impl Bookie {
@@ -62,13 +65,13 @@ impl Bookie {
         let cluster = started[0].cluster.id.clone();
         let disks: Disks = started.iter().map(|disk| Arc::clone(&disk.shared)).collect();
         let mut unfinished = EndsOnDrop(Some(&disks[0]));
-        let keeper = Self::serve(&disks, started, &random).await?;
+        let (keeper, registered) = Self::serve(&disks, started, &random).await?;
         unfinished.0 = None;
         drop(unfinished);
         let (bookie_id, incarnation) =
             (disks[0].config.id.as_str(), disks[0].identity.incarnation.0);
         tracing::info!(bookie_id, incarnation, cluster, disks = disks.len(), "bookie serves");
-        Ok(Self { disks, keeper })
+        Ok(Self { disks, keeper, registered })
     }
 
     /// Starts the tasks of one disk.
@@ -98,7 +101,7 @@ impl Bookie {
         disks: &Disks,
         started: Vec<Started>,
         random: &Random,
-    ) -> Result<LeaseKeeper, StartError> {
+    ) -> Result<(LeaseKeeper, watch::Receiver<Option<LeaseId>>), StartError> {
         for disk in started {
             let number = disk.shared.disk_number;
             let served = Self::serve_disk(disk).await;
@@ -115,7 +118,7 @@ impl Bookie {
         found.check(&shared.identity)?;
         let keeper = LeaseKeeper::start(store.clone(), shared.config.lease_ttl, &shared.tasks);
         keeper.watch_registration(keys::available(&shared.config.id), &shared.tasks);
-        let (registered, mut is_registered) = watch::channel(false);
+        let (registered, mut is_registered) = watch::channel(None);
         let run = registration::run(
             Arc::clone(disks),
             keeper.clone(),
@@ -125,9 +128,10 @@ impl Bookie {
         );
         tasks.spawn("registration", run);
         tasks.spawn("journal mark", journal_mark::run(Arc::clone(disks)));
-        let wait = is_registered.wait_for(|registered| *registered);
+        let result = (keeper, is_registered.clone());
+        let wait = is_registered.wait_for(Option::is_some);
         match tokio::time::timeout(shared.config.start_timeout, wait).await {
-            Ok(Ok(_)) => Ok(keeper),
+            Ok(Ok(_)) => Ok(result),
             Ok(Err(_)) | Err(_) => {
                 Err(StartError::Store("the bookie could not register in time".to_owned()))
             }
@@ -157,11 +161,29 @@ impl Bookie {
         self.disks[0].common.failed_disk.get().copied()
     }
 
-    /// The reason why the bookie runs but cannot store entries, if any (D16).
+    /// The reason why the bookie runs but gets no new ledgers, if any: a stalled disk (D16), or a lost registration. Without its
+    /// registration it still serves the ledgers that it has.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
-        let disk = self.disks.iter().position(|disk| disk.is_stalled())?;
-        Some(format!("disk {disk} is stalled: it completes no sync within {STALLED_SECONDS} s"))
+        if let Some(disk) = self.disks.iter().position(|disk| disk.is_stalled()) {
+            return Some(format!(
+                "disk {disk} is stalled: it completes no sync within {STALLED_SECONDS} s"
+            ));
+        }
+        let why = if !self.keeper.confirmed_within(self.keeper.ttl()) {
+            "the metadata store has not renewed its lease; check etcd and metadata.endpoints"
+        } else if *self.registered.borrow() != self.keeper.current() {
+            "the metadata store has not accepted its registration yet"
+        } else {
+            return None;
+        };
+        Some(format!("the bookie is not registered: {why}"))
+    }
+
+    /// The count that the registration publishes, for the auto-recovery of this process (A5).
+    #[must_use]
+    pub fn misplaced_count(&self) -> MisplacedCount {
+        self.disks[0].common.misplaced.clone()
     }
 
     /// Stops cleanly: accepts no new requests, answers the accepted ones, deregisters, and writes a checkpoint. Waits at most half

@@ -211,8 +211,10 @@ pub(crate) async fn pass(
         memory.retain(|ledger| core.ledgers.has(ledger));
         let bytes = |ledger: &LedgerId| core.ledgers.bytes(*ledger);
         let all = || core.ledgers.ids().fold((0, 0), |all, id| (all.0 + 1, all.1 + bytes(&id)));
-        let going = (ripe.len(), ripe.iter().map(|(ledger, _)| bytes(ledger)).sum());
-        if !ripe.is_empty() && !is_modest(going, all(), limits.share_max) {
+        // Spreading over nodes may take a third of a bookie's ledgers within a minute (A5).
+        let doubtful = ripe.iter().filter(|(ledger, _)| !memory.has_seen_move(*ledger));
+        let going = (doubtful.clone().count(), doubtful.map(|(ledger, _)| bytes(ledger)).sum());
+        if going.0 > 0 && !is_modest(going, all(), limits.share_max) {
             shared.metrics.gc_refused.inc();
             tracing::error!(
                 bookie_id = shared.config.id,
@@ -261,6 +263,10 @@ async fn leave(
         return Ok(false);
     }
     let mut mark = Leaving { shared, ledger, decided: false };
+    // A move copies under the ledger's lock instead of a listing (A5). One that has given up its lock is visible in the next read.
+    if shared.store.get(&keys::replication_lock(ledger)).await?.1.is_some() {
+        return Ok(false);
+    }
     let states = read(shared, &[ledger], memory).await?;
     let own = shared.identity.incarnation;
     let goes = states.first().is_some_and(|(found, listed)| {
@@ -295,6 +301,7 @@ async fn read(
         ));
     }
     memory.highest = revision;
+    memory.first.get_or_insert(revision);
     shared.store_seen.fetch_max(revision.0, Ordering::Relaxed);
     let backup = found[1].as_ref().and_then(newest_backup);
     memory.backup = backup.map(|backup| Revision(backup.revision));

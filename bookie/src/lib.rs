@@ -89,7 +89,7 @@ mod bookie;
 mod rpc;
 mod volumes;
 
-pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts};
+pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts, MisplacedCount};
 pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
 pub use config::{BookieConfig, DiskLimits};
 pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER};

@@ -49,10 +49,12 @@ geminga_runtime::metrics! {
         pub scans: Counter = "geminga_bookie_audit_scans", "Full scans of the ledgers";
         pub forgotten: Counter = "geminga_bookie_audit_forgotten", "Records of deleted ledgers removed";
         pub checked: Counter = "geminga_bookie_audit_checked", "Ledgers whose copies were checked against the metadata";
+        pub misplaced: Gauge = "geminga_bookie_audit_misplaced", "Ledgers with two replicas on one node; 0 except on the auditor"; // A5
         pub listed: Gauge = "geminga_bookie_repair_listed", "Under-replicated ledgers";
         pub bytes: Counter = "geminga_bookie_repair_bytes", "Payload bytes re-replicated";
         pub ledgers: Counter = "geminga_bookie_repair_ledgers", "Ledgers fully re-replicated";
         pub slots: Counter = "geminga_bookie_repair_slots", "Ensemble slots assigned to another bookie"; // A2
+        pub moved: Counter = "geminga_bookie_repair_moved", "Replicas moved off a node that had two"; // A5
         /// At this bookie's last attempt. Alert on this.
         pub unreadable: Gauge = "geminga_bookie_repair_unreadable", "Ledgers with entries that no bookie can return"; // A4
     }

@@ -3,7 +3,9 @@
 use std::{io, sync::atomic::Ordering, time::Duration};
 
 use geminga_ledger::ensemble::BookieHealth;
-use geminga_metadata::{Cluster, Committed, Compare, LeaseKeeper, Op, Revision, Txn, commit, keys};
+use geminga_metadata::{
+    Cluster, Committed, Compare, LeaseId, LeaseKeeper, Op, Revision, Txn, commit, keys,
+};
 use geminga_proto::storage::v1 as wire;
 use geminga_runtime::watch;
 use prost::Message;
@@ -58,7 +60,7 @@ fn status(disks: &Disks, instance: [u8; 16], drains: bool) -> wire::Available {
         disk_total_bytes,
         zone: shared.config.zone.clone(),
         node: shared.config.node.clone(),
-        ledgers_misplaced: 0,
+        ledgers_misplaced: shared.common.misplaced.get(),
         repairs_nothing: !shared.config.runs_auto_recovery,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: geminga_proto::FEATURE_LEVEL,
@@ -79,13 +81,13 @@ fn differs(old: &wire::Available, new: &wire::Available) -> bool {
 
 /// Keeps the registration until cancelled. It is rewritten after a lost lease, and when the key differs, because a late put by the
 /// previous process may have replaced it and would expire with that process's lease. An error means that this incarnation may never
-/// serve again.
+/// serve again. `registered` gets the lease under which the registration was last seen or written.
 pub(crate) async fn run(
     disks: Disks,
     keeper: LeaseKeeper,
     instance: [u8; 16],
     mut cookie_revision: Revision,
-    registered: watch::Sender<bool>,
+    registered: watch::Sender<Option<LeaseId>>,
 ) -> io::Result<()> {
     let shared = &disks[0];
     let cancelled = shared.tasks.token();
@@ -114,6 +116,9 @@ pub(crate) async fn run(
             let ours = ours.filter(|ours| ours.lease == lease);
             stands = ours.and_then(|ours| wire::Available::decode(&ours.value[..]).ok());
         }
+        if stands.is_some() {
+            registered.send_replace(lease); // the answer to its put may have been lost
+        }
         let now = status(&disks, instance, drains);
         if stands.is_none_or(|stands| differs(&stands, &now)) {
             let put = Op::Put { key: key.clone(), value: now.encode_to_vec().into(), lease };
@@ -126,7 +131,7 @@ pub(crate) async fn run(
                 outcome = commit(&shared.store, &txn, &attempt) => outcome,
             };
             match outcome {
-                Committed::Done(_) => drop(registered.send_replace(true)),
+                Committed::Done(_) => drop(registered.send_replace(lease)),
                 Committed::Conflict { .. } => {}
                 Committed::Undecided | Committed::Doubtful(_) | Committed::Refused(_) => {
                     tokio::time::sleep(Duration::from_millis(100)).await;

@@ -33,6 +33,7 @@ use tokio::{
 };
 
 use crate::{
+    auto_recovery::MisplacedCount,
     config::BookieConfig,
     cookie::Identity,
     crash_points::CrashPoints,
@@ -185,6 +186,7 @@ pub(crate) struct Parts {
 pub(crate) struct Common {
     /// Wakes the registration's task when the status that it publishes has changed.
     pub(crate) status_wake: Notify,
+    pub(crate) misplaced: MisplacedCount,
     pub(crate) failure: watch::Sender<Option<String>>,
     /// The disk whose failure ended the bookie.
     pub(crate) failed_disk: OnceLock<usize>,
@@ -196,6 +198,7 @@ impl Default for Common {
     fn default() -> Self {
         Self {
             status_wake: Notify::new(),
+            misplaced: MisplacedCount::default(),
             failure: watch::Sender::new(None),
             failed_disk: OnceLock::new(),
             ended: AtomicBool::new(false),

@@ -45,7 +45,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let rpc_metrics = process.registry.with(|registry| {
         RpcMetrics::register(registry.sub_registry_with_prefix("geminga_bookie_rpc_server"))
     });
-    // The running bookie, or the fault of the disk that it waits for.
+    // The running bookie, which is unready while it is stalled or not registered; or the fault of the disk that it waits for.
     let (current, probed) = watch::channel::<Result<Bookie, Option<String>>>(Err(None));
     let fault = move || probed.borrow().as_ref().map_or_else(Clone::clone, Bookie::fault);
     process.access.fault.get_or_init(|| Box::new(fault));

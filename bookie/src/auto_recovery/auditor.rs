@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     AutoRecoveryParts, absences::Absences, candidates::Wanted, drain, listing, news::News,
-    picture::Picture, repair, scan::Scan, view::View,
+    picture::Picture, repair, scan::Scan, spreading::Spreading, view::View,
 };
 
 /// State of the auditor's task. It may be lost: the next auditor builds its own.
@@ -43,6 +43,7 @@ pub(crate) struct Auditor {
     /// The first of the two scans that must find no ledger naming this incarnation.
     unnamed: Option<(Incarnation, Instant)>,
     check: Check,
+    spreading: Spreading,
 }
 
 /// The progress of the periodic check of all copies.
@@ -54,7 +55,7 @@ struct Check {
 }
 
 impl Auditor {
-    pub(crate) fn new(parts: AutoRecoveryParts, election: Election) -> Self {
+    pub(crate) fn new(parts: AutoRecoveryParts, election: Election, spreading: Spreading) -> Self {
         // Sooner than the interval, because each new auditor starts the check from the beginning.
         let due = Instant::now() + parts.config.check_interval / 7;
         let ensemble = parts.config.ensemble_size;
@@ -69,6 +70,7 @@ impl Auditor {
             ensemble,
             unnamed: None,
             check: Check { due, after: None },
+            spreading,
         }
     }
 
@@ -102,12 +104,13 @@ impl Auditor {
     async fn turn(&mut self, news: &mut News) -> Result<(), StoreError> {
         if !self.election.is_leader() {
             (self.leads, self.picture, *news) = (false, None, News::default());
+            self.spreading.resign(&self.parts);
             return Ok(());
         }
         if !self.leads {
             // Absences seen in an earlier term are ignored, because the bookies may have been back in between (T16).
             let (parts, election) = (self.parts.clone(), self.election.clone());
-            *self = Self { leads: true, ..Self::new(parts, election) };
+            *self = Self { leads: true, ..Self::new(parts, election, self.spreading.renewed()) };
             tracing::info!(bookie_id = self.parts.bookie_id, "bookie audits");
         }
         self.audit(news).await
@@ -123,8 +126,13 @@ impl Auditor {
         }
         self.absences.look(&known, |incarnation| !view.is_missing(incarnation), now);
         self.parts.metrics.lost.set(view.lost.len() as i64);
+        self.spreading.on_view(&view);
+        if let Some(picture) = &mut self.picture {
+            picture.misplaced.on_nodes(self.spreading.nodes());
+        }
         self.welcome_back(&view).await?;
         if view.paused {
+            self.tend_misplaced(&view);
             return Ok(());
         }
         self.admit(&mut view).await?;
@@ -134,8 +142,15 @@ impl Auditor {
         if let Some(picture) = &mut self.picture {
             picture.tend(&self.parts, &view).await?;
         }
+        self.tend_misplaced(&view);
         self.drain(view, scanned).await?;
         self.check_copies().await
+    }
+
+    fn tend_misplaced(&mut self, view: &View) {
+        if let Some(picture) = &mut self.picture {
+            self.spreading.tend(&self.parts, view, &mut picture.misplaced);
+        }
     }
 
     /// Scans all ledgers if the watched changes are not enough. Returns true if it scanned.
@@ -156,10 +171,14 @@ impl Auditor {
         let earlier = self.picture.as_ref().map(|picture| picture.dues.scans);
         let begun = self.limbo_begun.as_ref().filter(|(bookies, _)| *bookies == limbo);
         let after = begun.map(|(_, ledger)| *ledger);
-        let picture = Picture::scan(&self.parts, view, wanted, &limbo, after, earlier).await?;
+        let nodes = self.spreading.nodes().clone();
+        let picture =
+            Picture::scan(&self.parts, view, wanted, nodes, &limbo, after, earlier).await?;
         *news = News::after(picture.scan.revision);
         self.limbo_begun = picture.limbo_until.map(|ledger| (limbo.clone(), ledger));
-        self.picture = Some(picture);
+        if let Some(before) = self.picture.replace(picture) {
+            self.spreading.on_scanned(&before.misplaced);
+        }
         if self.limbo_begun.is_none() {
             self.limbo_listed.extend(limbo);
         }
@@ -168,7 +187,7 @@ impl Auditor {
 
     /// Whether a scan is needed, either as evidence or to find ledgers that the `Picture` lacks.
     fn is_scan_due(&self, view: &View, has_gap: bool) -> bool {
-        let Some(Picture { scan, scanned, candidates, dues, .. }) = &self.picture else {
+        let Some(Picture { scan, scanned, candidates, misplaced, dues, .. }) = &self.picture else {
             return true;
         };
         let config = &self.parts.config;
@@ -182,6 +201,7 @@ impl Auditor {
             || view.lost.keys().any(|lost| !view.is_working(*lost) && !candidates.need(*lost))
             || has_gap
             || candidates.wants_more()
+            || self.spreading.is_scan_due(misplaced, config)
             || (view.confirmed && dues.wants_more(self.parts.clock.now().0))
             || scanned.elapsed() >= config.idle_scan_interval
     }

@@ -17,8 +17,8 @@ pub struct AutoRecoveryConfig {
     pub scan_interval: Duration,
     /// The interval between routine full scans, which find changes that the watch missed (MD2).
     pub idle_scan_interval: Duration,
-    /// The maximum number of ledgers needing a replacement bookie, and of deleted ledgers' records, that the auditor remembers. The
-    /// limit applies to each kind separately.
+    /// The maximum number of ledgers needing a replacement bookie, of misplaced ones, and of deleted ledgers' records, that the
+    /// auditor remembers. The limit applies to each kind separately.
     pub remembered_max: usize,
     /// Pause between two transactions that list up to 32 ledgers each: it avoids a storm of copies (T16).
     pub listing_pause: Duration,

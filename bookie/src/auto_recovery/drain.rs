@@ -84,8 +84,12 @@ pub(crate) fn refusal(view: &View, wish: &Wish, ensemble: usize) -> Option<Strin
         let left = left.len();
         return Some(format!("{WAITS}{left} bookies would stay writable, ledgers need {ensemble}"));
     }
+    // Nodes hold up no drain: a scheduler has chosen them, and a pool can only shrink from its end. The auditor reports the result (A5).
     let zone = |incarnation: &Incarnation| {
-        view.registered.get(incarnation).map(|r| r.zone.as_str()).filter(|zone| !zone.is_empty())
+        view.registered
+            .get(incarnation)
+            .map(|r| r.available.zone.as_str())
+            .filter(|zone| !zone.is_empty())
     };
     let zones: BTreeSet<&str> = left.iter().filter_map(|incarnation| zone(incarnation)).collect();
     match zone(&going) {
@@ -133,6 +137,7 @@ mod tests {
                 incarnation: number,
                 writable: true,
                 draining: wishes.contains(&number),
+                zone: (*zone).to_owned(),
                 ..Default::default()
             };
             let item = geminga_metadata::KeyValue {
@@ -143,7 +148,7 @@ mod tests {
                 lease: None,
             };
             let available = Available::from_key_value(&item).expect("valid");
-            view.registered.insert(incarnation, Registered { available, zone: (*zone).to_owned() });
+            view.registered.insert(incarnation, Registered { available, honors_locks: true });
             let known = Known { incarnation, revoked: Vec::new(), revision: Revision(1) };
             view.cookies.insert(format!("b{number}"), known);
         }

@@ -1,4 +1,4 @@
-//! Auto-recovery: keeps every ledger fully replicated (A1-A4), and decommissions bookies (DC1).
+//! Auto-recovery: keeps every ledger fully replicated (A1-A4) and spread over nodes (A5), and decommissions bookies (DC1).
 //!
 //! ```text
 //! auditor (one, elected)      view.rs    bookies that are registered, lost, revoked or draining
@@ -6,10 +6,12 @@
 //!                             scan.rs    all ledgers at one revision; rare: at the start, and for evidence
 //!                             news.rs    ledger changes since the scan; picture.rs combines both
 //!                             candidates.rs (pure), listing.rs   ledgers that need a replacement -> underreplicated/
+//!                             misplaced.rs (pure), spreading.rs   ledgers with two copies on one node -> a count, and moves
 //!                             forget.rs  removes the records of deleted ledgers
 //! replicator (every bookie)   shares.rs  which listed ledgers are this bookie's, and how often it may start a repair (pure)
 //!                             plan.rs    finds the missing entries of each slot (pure)
 //!                             repair.rs  survey, copy, swap one slot, survey again, unlist
+//!                             relocate.rs  the same for a move that the auditor of its own process offers
 //! ```
 //! Auto-recovery runs in a bookie's process, but reaches every bookie, including its own, through the ledger client's interface.
 //! Locks and the election only avoid duplicate work. Two auditors or replicators at once are harmless, because every ledger change
@@ -23,14 +25,17 @@ mod copy;
 mod drain;
 mod forget;
 mod listing;
+mod misplaced;
 mod news;
 mod other_copies;
 mod picture;
 mod plan;
+mod relocate;
 mod repair;
 mod replicator;
 mod scan;
 mod shares;
+mod spreading;
 mod view;
 
 use std::collections::BTreeMap;
@@ -46,8 +51,8 @@ use geminga_proto::{
 use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
 use prost::Message;
 
-pub use self::config::AutoRecoveryConfig;
 pub(crate) use self::other_copies::reason_to_keep;
+pub use self::{config::AutoRecoveryConfig, spreading::MisplacedCount};
 use crate::{journal::format::Bound, metrics::AutoRecoveryMetrics};
 
 /// The dependencies and settings of auto-recovery.
@@ -78,6 +83,11 @@ const AUDITOR: &str = "auditor";
 impl AutoRecoveryParts {
     /// Starts auditor and replicator as tasks of `tasks`; they end with that owner.
     pub fn start(self) {
+        self.start_counting(MisplacedCount::default());
+    }
+
+    /// As [`Self::start`], for a bookie that publishes `misplaced` in its registration (A5).
+    pub fn start_counting(self, misplaced: MisplacedCount) {
         let election = Election::start(
             self.store.clone(),
             AUDITOR,
@@ -86,9 +96,11 @@ impl AutoRecoveryParts {
             self.keeper.clone(),
             &self.tasks,
         );
-        let auditor = auditor::Auditor::new(self.clone(), election);
+        let moves = spreading::OfferedMoves::default();
+        let spreading = spreading::Spreading::new(misplaced, moves.clone());
+        let auditor = auditor::Auditor::new(self.clone(), election, spreading);
         let listings = Listings::default();
-        let replicator = replicator::Replicator::new(self.clone(), listings.clone());
+        let replicator = replicator::Replicator::new(self.clone(), listings.clone(), moves);
         let (cancelled, store) = (self.tasks.token(), self.store.clone());
         self.tasks.spawn("listings", async move {
             cancelled.run_until_cancelled(listings.follow(store)).await;

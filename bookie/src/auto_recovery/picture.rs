@@ -15,6 +15,7 @@ use super::{
     candidates::{Candidates, Wanted},
     forget::{Dues, Scans},
     listing,
+    misplaced::{Misplaced, Nodes},
     scan::{self, LEDGERS_AT_ONCE, Scan},
     view::View,
 };
@@ -28,6 +29,7 @@ pub(crate) struct Picture {
     pub(crate) scan: Scan,
     pub(crate) scanned: Instant,
     pub(crate) candidates: Candidates,
+    pub(crate) misplaced: Misplaced,
     pub(crate) dues: Dues,
     /// The last ledger in limbo that the scan has listed, if there are more.
     pub(crate) limbo_until: Option<LedgerId>,
@@ -41,6 +43,7 @@ impl Picture {
         parts: &AutoRecoveryParts,
         view: &View,
         wanted: Wanted,
+        nodes: Nodes,
         limbo: &BTreeMap<Incarnation, LimboBound>,
         limbo_after: Option<LedgerId>,
         earlier: Option<Scans>,
@@ -49,9 +52,11 @@ impl Picture {
         let scans = Scans::with(earlier, view.revision, config.forget_after);
         let mut dues = Dues::new(scans, view.away(), config.forget_after, config.remembered_max);
         let mut candidates = Candidates::new(wanted, config.remembered_max);
+        let mut misplaced = Misplaced::new(nodes, config.remembered_max);
         let mut in_limbo = Vec::new();
         let each = |ledger: &Versioned<LedgerMetadata>| {
             candidates.on_found(&ledger.value);
+            misplaced.on_found(&ledger.value);
             dues.note(ledger);
             if in_limbo.len() < IN_LIMBO_MAX
                 && Some(ledger.value.id) > limbo_after
@@ -67,7 +72,15 @@ impl Picture {
         let listed = listing::list(store, clock, &in_limbo, reason, pause).await?;
         metrics.listed_by_audit.inc_by(listed);
         let limbo_until = in_limbo.get(IN_LIMBO_MAX - 1).copied();
-        Ok(Self { scan, scanned: Instant::now(), candidates, dues, limbo_until, tended: None })
+        Ok(Self {
+            scan,
+            scanned: Instant::now(),
+            candidates,
+            misplaced,
+            dues,
+            limbo_until,
+            tended: None,
+        })
     }
 
     pub(crate) fn note(&mut self, change: &Change) {
@@ -76,11 +89,13 @@ impl Picture {
                 // Scans report unreadable ledgers.
                 let Ok(ledger) = LedgerMetadata::from_key_value(put) else { return };
                 self.candidates.on_changed(&ledger.value);
+                self.misplaced.on_changed(&ledger.value);
                 self.dues.note(&ledger);
             }
             Change::Deleted { key, .. } => {
                 if let Some(ParsedKey::Ledger(ledger)) = keys::parse(key) {
                     self.candidates.on_gone(ledger);
+                    self.misplaced.on_gone(ledger);
                 }
             }
         }

@@ -16,7 +16,7 @@ use geminga_ledger::{
     metadata::{LedgerMetadata, LedgerState, Versioned},
 };
 use geminga_metadata::{
-    Committed, Compare, KeyValue, Op, Revision, StoreError, Txn, TxnOutcome, commit, keys,
+    Committed, Compare, Key, KeyValue, Op, Revision, StoreError, Txn, TxnOutcome, commit, keys,
 };
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
 use tokio::time::Instant;
@@ -194,7 +194,7 @@ pub(super) async fn survey(
 }
 
 /// The outcome of repairing one slot.
-enum Done {
+pub(super) enum Done {
     Yes,
     /// Not repaired: no bookie can take the copy, the target refused it, or another replicator was faster.
     Not,
@@ -240,7 +240,10 @@ async fn carry_out(
     };
     let work = Copy { metadata: &metadata, part: source, slot: task.slot, lists, held, to };
     match copy(parts, throttle, work).await {
-        Copied::All if task.replace => swap(parts, listed, part, task, to).await,
+        Copied::All if task.replace => {
+            let guard = (keys::under_replicated(metadata.id), listed.listing.0);
+            swap(parts, &mut listed.ledger, &guard, part, task, to).await
+        }
         Copied::All => Ok(Done::Yes),
         Copied::Without { entries, first } => {
             tracing::debug!(
@@ -280,24 +283,25 @@ fn choose(
 }
 
 /// Assigns the slot to its new holder by one CAS, after all copies are durable (A2). The CAS also compares the creation of the
-/// listing under which the copies were made, because the target's GC keeps them while that listing exists (G1, T51).
-async fn swap(
+/// listing or lock under which the copies were made, because the target's GC keeps them while that key exists (G1, T51).
+pub(super) async fn swap(
     parts: &AutoRecoveryParts,
-    listed: &mut Listed,
+    ledger: &mut Versioned<LedgerMetadata>,
+    (guard, guard_created): &(Key, Revision),
     part: &Part,
     task: Task,
     to: Incarnation,
 ) -> Result<Done, StoreError> {
-    let id = listed.ledger.value.id;
+    let id = ledger.value.id;
     let key = keys::ledger(id);
     let token = parts.tasks.token();
     for _ in 0..SWAPS_MAX {
-        let Some(next) = plan::swapped(&listed.ledger.value, part, task, to) else {
+        let Some(next) = plan::swapped(&ledger.value, part, task, to) else {
             return Ok(Done::Not);
         };
         let txn = Txn::new()
-            .when(Compare::ModRevision(key.clone(), listed.ledger.mod_revision))
-            .when(Compare::CreateRevision(keys::under_replicated(id), listed.listing.0))
+            .when(Compare::ModRevision(key.clone(), ledger.mod_revision))
+            .when(Compare::CreateRevision(guard.clone(), *guard_created))
             .then(Op::put(key.clone(), next.encode()));
         match commit(&parts.store, &txn, &token).await {
             Committed::Done(revision) => {
@@ -307,22 +311,21 @@ async fn swap(
                     incarnation = to.0,
                     "slot was assigned to another bookie"
                 );
-                listed.ledger = listed.ledger.changed(next, revision);
+                *ledger = ledger.changed(next, revision);
                 parts.metrics.slots.inc();
                 return Ok(Done::Yes);
             }
             Committed::Conflict { found, .. } => {
                 // An earlier attempt committed (MD3), or another part of the ledger changed. Decide based on the current ledger.
-                let [Some(ledger), Some(listing)] = &found[..] else { return Ok(Done::Not) };
-                let Ok(ledger) = LedgerMetadata::from_key_value(ledger) else {
+                let [Some(now), Some(guard_now)] = &found[..] else { return Ok(Done::Not) };
+                let Ok(now) = LedgerMetadata::from_key_value(now) else {
                     return Ok(Done::Not);
                 };
-                let same_listing = listing.create_revision == listed.listing.0;
-                listed.ledger = ledger;
-                if listed.ledger.value == next {
+                *ledger = now;
+                if ledger.value == next {
                     return Ok(Done::Yes);
                 }
-                if !same_listing {
+                if guard_now.create_revision != *guard_created {
                     return Ok(Done::Not);
                 }
             }

@@ -1,23 +1,25 @@
 //! The replicator: repairs this bookie's share of the listed ledgers (A2-A4). Each bookie repairs one at a time, under a lock that
-//! only avoids duplicate work.
+//! only avoids duplicate work. While no ledger is listed, the auditor's replicator moves copies off nodes that have two (A5).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use geminga_ledger::metadata::LedgerMetadata;
+use geminga_ledger::{ensemble::Available, metadata::LedgerMetadata};
 use geminga_metadata::{
     Compare, Listing, Listings, Op, Revision, StoreError, Txn, TxnOutcome, keys,
 };
 use geminga_proto::ids::{Epoch, LedgerId};
 use geminga_runtime::backoff::Backoff;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     AutoRecoveryParts,
+    relocate::relocate,
     repair::{Bookies, Repaired, repair},
     shares::Share,
+    spreading::OfferedMoves,
     view::View,
 };
 use crate::throttle::Throttle;
@@ -28,6 +30,10 @@ const TAKEOVER_INTERVALS: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A ledger that waits for absent bookies is retried after this many more intervals, even if no bookie has changed.
 const ABSENCE_INTERVALS: u32 = 60;
+/// The pause after a move.
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
+/// A ledger that could not be moved is left alone for this many scan intervals.
+const MOVE_RETRY_INTERVALS: u32 = 10;
 
 /// State of the replicator's task. It may be lost with the process.
 pub(crate) struct Replicator {
@@ -46,6 +52,11 @@ pub(crate) struct Replicator {
     later: BTreeMap<LedgerId, Later>,
     /// Ledgers whose last attempt could only wait for absent holders to return or to be declared lost.
     waiting: BTreeSet<LedgerId>,
+    moves: OfferedMoves,
+    /// Ledgers that could not be moved, each with the time of its next attempt.
+    unmoved: BTreeMap<LedgerId, Instant>,
+    /// The ledger whose lock a failed move may have left behind. That lock would keep other bookies from repairing it.
+    maybe_locked: Option<LedgerId>,
 }
 
 /// The time of a ledger's next retry, and the number of its retries so far.
@@ -56,7 +67,7 @@ struct Later {
 }
 
 impl Replicator {
-    pub(crate) fn new(parts: AutoRecoveryParts, listings: Listings) -> Self {
+    pub(crate) fn new(parts: AutoRecoveryParts, listings: Listings, moves: OfferedMoves) -> Self {
         let throttle = Throttle::new(parts.config.bytes_per_second);
         Self {
             parts,
@@ -68,6 +79,9 @@ impl Replicator {
             alarmed: BTreeSet::new(),
             later: BTreeMap::new(),
             waiting: BTreeSet::new(),
+            moves,
+            unmoved: BTreeMap::new(),
+            maybe_locked: None,
         }
     }
 
@@ -81,7 +95,53 @@ impl Replicator {
             if let Some(Err(error)) = cancelled.run_until_cancelled(self.pass(next)).await {
                 tracing::debug!(%error, "replication ended early");
             }
+            cancelled.run_until_cancelled(self.move_copies(next)).await;
         }
+    }
+
+    /// Carries out offered moves until `until`, while no ledger is under-replicated.
+    async fn move_copies(&mut self, until: Instant) {
+        self.unmoved.retain(|_, retry_at| Instant::now() < *retry_at);
+        while self.release_leftover().await.is_ok()
+            && Instant::now() < until
+            && let Some((ledger, bookies)) = self.moves.take()
+            && self.listings.all().is_empty()
+        {
+            if self.unmoved.contains_key(&ledger) {
+                continue;
+            }
+            let moved = self.move_locked(ledger, &bookies).await.inspect_err(|error| {
+                self.maybe_locked = Some(ledger);
+                tracing::info!(ledger_id = ledger.0, %error, "moving a copy failed; will retry");
+            });
+            if !moved.unwrap_or(false) {
+                let pause = self.parts.config.scan_interval * MOVE_RETRY_INTERVALS;
+                self.unmoved.insert(ledger, Instant::now() + pause);
+            }
+            sleep(MOVE_PAUSE).await;
+        }
+    }
+
+    async fn release_leftover(&mut self) -> Result<(), StoreError> {
+        if let Some(ledger) = self.maybe_locked
+            && let Some(lock) = self.lock(ledger).await?
+        {
+            self.unlock(ledger, lock).await?;
+        }
+        self.maybe_locked = None;
+        Ok(())
+    }
+
+    /// True if a copy of the ledger has moved.
+    async fn move_locked(
+        &mut self,
+        ledger: LedgerId,
+        bookies: &[Available],
+    ) -> Result<bool, StoreError> {
+        let Some(lock) = self.lock(ledger).await? else { return Ok(false) };
+        let result = relocate(&self.parts, &mut self.throttle, ledger, lock, bookies).await;
+        self.unlock(ledger, lock).await?;
+        result
     }
 
     /// Works on the ledgers that are due. It stops at `until`, after one attempt at least, so that the next pass sees new
@@ -176,10 +236,14 @@ impl Replicator {
     ) -> Result<bool, StoreError> {
         let Some(lock) = self.lock(ledger).await? else { return Ok(false) };
         let result = self.one(ledger, bookies, bundles).await;
+        self.unlock(ledger, lock).await?;
+        result
+    }
+
+    async fn unlock(&self, ledger: LedgerId, lock: Revision) -> Result<(), StoreError> {
         let key = keys::replication_lock(ledger);
         let ours = Compare::ModRevision(key.clone(), lock);
-        self.parts.store.txn(Txn::new().when(ours).then(Op::Delete(key))).await?;
-        result
+        self.parts.store.txn(Txn::new().when(ours).then(Op::Delete(key))).await.map(drop)
     }
 
     /// Takes a ledger's lock and returns its revision, or none if another bookie holds it. A lock under this process's own lease,

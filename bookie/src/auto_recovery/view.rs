@@ -19,6 +19,8 @@ use crate::newer::Newer;
 
 /// The newest format of these values that this version knows.
 const FORMAT: u32 = 1;
+/// The feature level of the first version whose GC looks at a ledger's lock.
+const HONORS_LOCKS_LEVEL: u32 = 18;
 /// A replicator reuses registrations and cookies for this long per registered bookie, so that it reads the same number of keys per
 /// second in a cluster of any size.
 const REUSED_PER_BOOKIE: Duration = Duration::from_millis(500);
@@ -27,7 +29,8 @@ const REUSED_PER_BOOKIE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct Registered {
     pub(crate) available: Available,
-    pub(crate) zone: String,
+    /// Its GC keeps the copies of a locked ledger, so a move may choose it (G1, A5).
+    pub(crate) honors_locks: bool,
 }
 
 /// A cookie.
@@ -136,9 +139,10 @@ impl View {
             Some(ParsedKey::Available(bookie)) => {
                 let value = wire::Available::decode(&item.value[..]).unwrap_or_default();
                 known(value.format)?;
-                let zone = value.zone;
+                let honors_locks = value.feature_level >= HONORS_LOCKS_LEVEL;
                 if let Some(available) = Available::from_key_value(item) {
-                    self.registered.insert(available.incarnation, Registered { available, zone });
+                    self.registered
+                        .insert(available.incarnation, Registered { available, honors_locks });
                     self.ids.extend((!value.repairs_nothing).then_some(bookie));
                 }
             }
@@ -218,6 +222,20 @@ impl View {
         let free =
             self.registered.values().filter(|r| !condemned.contains(&r.available.incarnation));
         free.map(|registered| Available { limbo: None, ..registered.available.clone() }).collect()
+    }
+
+    /// The bookies that stay in service. Only those that may receive a moved copy are writable (A5).
+    pub(crate) fn for_moves(&self) -> Vec<Available> {
+        let condemned = self.condemned();
+        let for_move = |Registered { available, honors_locks }: &Registered| Available {
+            writable: available.writable && *honors_locks && available.limbo.is_none(),
+            ..available.clone()
+        };
+        self.registered
+            .values()
+            .map(for_move)
+            .filter(|a| !condemned.contains(&a.incarnation))
+            .collect()
     }
 }
 

@@ -102,7 +102,7 @@ impl Cluster {
             config: self.config.clone(),
             metrics: metrics.clone(),
         }
-        .start();
+        .start_counting(bookie.misplaced_count());
         self.nodes.insert(number, Node { world, bookie, tasks, metrics });
     }
 

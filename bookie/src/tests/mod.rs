@@ -25,6 +25,8 @@ mod maintenance;
 mod maintenance_faults;
 mod meanwhile;
 mod newer;
+mod nodes;
+mod readiness;
 mod repairs;
 mod restores;
 mod reuse;

@@ -64,15 +64,16 @@ impl AutoRecovery {
             config,
             metrics: self.metrics.clone(),
         };
+        let misplaced = bookie.misplaced_count();
         if cluster.restoring {
             // A restored store has stale metadata for open ledgers: a repair would cut off the entries that were written after the
             // backup.
             parts.tasks.clone().spawn("auto-recovery", async move {
                 until_restored(&parts.store).await;
-                parts.start();
+                parts.start_counting(misplaced);
             });
         } else {
-            parts.start();
+            parts.start_counting(misplaced);
         }
         Ok(())
     }
