@@ -1,4 +1,4 @@
-//! The operator's metrics. Their cardinality is bounded by the kinds, states, reasons and bookie pools.
+//! The operator's metrics. Their cardinality is bounded by the kinds, states, reasons, bookie pools and stalled objects.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -76,8 +76,12 @@ struct Pool {
     pool: String,
 }
 
-/// Kind, namespace, name.
-type Name = (String, String, String);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
+struct Name {
+    kind: String,
+    namespace: String,
+    name: String,
+}
 
 geminga_runtime::metrics! {
     /// Handles to the metrics; clones share them.
@@ -88,6 +92,8 @@ geminga_runtime::metrics! {
             Histogram::new(exponential_buckets(0.001, 2.0, 16)); // 1 ms to 33 s
         actions: Family<Kind, Counter> = "geminga_operator_actions", "Actions taken, by the kind of the reconciled object";
         objects: Family<KindState, Gauge> = "geminga_operator_objects", "Objects, by kind and state; reported only by the leader";
+        /// Other objects have no series.
+        stalled: Family<Name, Gauge> = "geminga_operator_stalled", "1 for each stalled object, by kind, namespace and name; reported only by the leader";
         /// The state in which each object is counted.
         known: Arc<Mutex<BTreeMap<Name, State>>>;
         busy: Family<Kind, Gauge> = "geminga_operator_workers_busy", "Objects being reconciled now, by kind";
@@ -117,8 +123,14 @@ impl Metrics {
             let label = KindState { kind: kind.to_owned(), state: state.as_str() };
             self.objects.get_or_create_owned(&label)
         };
-        let object = (kind.to_owned(), namespace.to_owned(), name.to_owned());
+        let object =
+            Name { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
         let mut known = self.known.lock();
+        if state == Some(State::Stalled) {
+            self.stalled.get_or_create(&object).set(1);
+        } else if known.get(&object) == Some(&State::Stalled) {
+            self.stalled.remove(&object);
+        }
         let before = match state {
             Some(state) => known.insert(object, state),
             None => known.remove(&object),
@@ -145,6 +157,7 @@ impl Metrics {
         self.on_reconcile(kind, State::Ready.as_str(), Duration::ZERO);
         self.on_action(kind);
         self.on_state(kind, "namespace", "name", Some(State::Ready));
+        self.on_state(kind, "namespace", "other", Some(State::Stalled));
         drop(self.busy(kind));
         self.on_api_answer(Some(200));
         self.on_server_call_failed("UNREACHABLE");
@@ -177,6 +190,7 @@ impl Metrics {
         if !leads {
             self.known.lock().clear();
             self.objects.clear();
+            self.stalled.clear();
             self.drain_bytes_left.clear();
         }
     }
@@ -216,6 +230,19 @@ mod tests {
         assert!(!page.contains("kind=\"Topic\"") && !page.contains("pool=\"main\""), "{page}");
         metrics.on_state("Topic", "a", "one", Some(State::Stalled));
         assert!(registry.encode().contains(&line("stalled", 1)));
+    }
+
+    #[test]
+    fn an_object_is_named_only_while_it_is_stalled() {
+        let registry = MetricsRegistry::new();
+        let metrics = registry.with(Metrics::register);
+        let line = "geminga_operator_stalled{kind=\"Topic\",namespace=\"a\",name=\"one\"} 1\n";
+        for next in [Some(State::Ready), None] {
+            metrics.on_state("Topic", "a", "one", Some(State::Stalled));
+            assert!(registry.encode().contains(line), "{}", registry.encode());
+            metrics.on_state("Topic", "a", "one", next);
+            assert!(!registry.encode().contains("name=\"one\""));
+        }
     }
 
     #[test]

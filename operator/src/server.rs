@@ -4,6 +4,7 @@
 mod amqp;
 mod rules;
 mod schemas;
+mod users;
 mod way;
 
 use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
@@ -13,14 +14,22 @@ use geminga_client::{
     Admin, Client, ClientBuilder, Error, Reason as ServerReason, RetryPolicy, Start,
     SubscriptionSettings, SubscriptionType,
 };
-use geminga_proto::{access::Principal, admin::v1 as pb, v1 as wire};
+use geminga_proto::{
+    access::{Action, Principal, Scope},
+    admin::v1 as pb,
+    names::TopicName,
+    v1 as wire,
+};
 use geminga_runtime::secret::Secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use self::way::Token;
-pub use self::way::{Account, Way};
+pub use self::{
+    users::Users,
+    way::{Account, Way},
+};
 use crate::{
     access_rule::Rule,
     crd::{Partitioner, PolicyValues, StartAt, SubscriptionKind, on_the_wire, own_values},
@@ -137,7 +146,7 @@ pub struct DrainFacts {
 
 /// One cluster. Every call ends within the timeout it was made with.
 #[async_trait]
-pub trait Server: Send + Sync {
+pub trait Server: Users + Send + Sync {
     /// The cluster and its bookies.
     async fn cluster(&self) -> Result<ClusterFacts, ServerError>;
     /// Asks that a bookie's ledgers are moved away for good, or takes that back (DC1).
@@ -148,6 +157,14 @@ pub trait Server: Send + Sync {
     async fn create(&self, resource: &ServerResource) -> Result<(), ServerError>;
     /// Changes what can be changed.
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError>;
+    /// Tells the server that every producer of the topic follows Kafka's partitioner from now on.
+    async fn use_kafka_partitioner(&self, topic: &TopicName) -> Result<(), ServerError> {
+        Err(ServerError::Unreachable(format!("the partitioner of {topic} cannot be changed")))
+    }
+    /// Whether the server would let the caller do this.
+    async fn may(&self, _action: Action, _scope: &Scope) -> Result<bool, ServerError> {
+        Ok(true)
+    }
     /// Deletes it with everything in it; one that is gone is no error.
     async fn delete(&self, resource: &ServerResource) -> Result<(), ServerError>;
     /// Returns the policies that a level sets itself.
@@ -396,8 +413,11 @@ impl Server for AdminServer {
     }
 
     async fn update(&self, resource: &ServerResource) -> Result<(), ServerError> {
-        if let ServerResource::Topic { name, strict_publish: Some(is_strict), .. } = resource {
-            self.call(self.admin.set_strict_publish(name, *is_strict)).await?;
+        if let ServerResource::Topic { name, partitioner: Some(Partitioner::Kafka), .. } = resource
+            && let Some(Found::Topic { partitioner: Partitioner::Ranges, .. }) =
+                self.find(resource).await?
+        {
+            self.use_kafka_partitioner(name).await?;
         }
         match resource {
             ServerResource::Subscription { topic, name, settings, .. } => {
@@ -422,7 +442,27 @@ impl Server for AdminServer {
             ServerResource::Amqp(_) => self.create(resource).await?,
             _ => {}
         }
+        // After the growth, which the server may refuse.
+        if let ServerResource::Topic { name, strict_publish: Some(is_strict), .. } = resource {
+            self.call(self.admin.set_strict_publish(name, *is_strict)).await?;
+        }
         Ok(())
+    }
+
+    async fn use_kafka_partitioner(&self, topic: &TopicName) -> Result<(), ServerError> {
+        self.call(self.admin.use_kafka_partitioner(topic)).await?;
+        Ok(())
+    }
+
+    async fn may(&self, action: Action, scope: &Scope) -> Result<bool, ServerError> {
+        match self.call(self.admin.can(None, &[], action, scope)).await {
+            Ok(answer) if answer.allowed => Ok(true),
+            // In its other modes a server allows what no grant does.
+            Ok(_) => Ok(self.call(self.admin.who_am_i()).await?.mode != "on"),
+            // A server without this call.
+            Err(error) if error.reason() == Some(ServerReason::InvalidRequest) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn delete(&self, resource: &ServerResource) -> Result<(), ServerError> {

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use geminga_proto::names::{NamespaceName, SubscriptionName, TenantName, TopicName};
+use geminga_proto::{
+    access::{Action, Scope},
+    names::{NamespaceName, SubscriptionName, TenantName, TopicName},
+};
 use kube::{ResourceExt, core::object::HasStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -193,6 +196,29 @@ impl ServerResource {
         }
     }
 
+    /// The rights of which its owner needs one. AMQP's resources have none here, since reading one needs the right to declare it.
+    #[must_use]
+    pub fn rights(&self) -> Vec<(Action, Scope)> {
+        let (own, create) = match self {
+            Self::Tenant { name } => {
+                (Scope::Tenant(name.clone()), (Action::Create, Scope::Cluster))
+            }
+            Self::Namespace { name, .. } => {
+                let tenant = Scope::Tenant(name.tenant().clone());
+                (Scope::Namespace(name.clone()), (Action::Create, tenant))
+            }
+            Self::Topic { name, .. } => {
+                (Scope::Topic(name.clone()), (Action::Create, Scope::Topic(name.clone())))
+            }
+            Self::Subscription { topic, name, .. } => {
+                let own = Scope::Subscription(topic.clone(), name.clone());
+                (own.clone(), (Action::Subscribe, own))
+            }
+            Self::Amqp(_) => return Vec::new(),
+        };
+        vec![(Action::Configure, own), create]
+    }
+
     /// Compares it with the resource that exists under its name.
     #[must_use]
     pub fn compare(&self, found: &Found) -> Compared {
@@ -243,9 +269,15 @@ fn compare_topic(
     has: u32,
     by: Partitioner,
 ) -> Compared {
+    if (by, partitioner) == (Partitioner::Ranges, Some(Partitioner::Kafka)) {
+        return match compare_topic(segments, partitioner, has, Partitioner::Kafka) {
+            Compared::Same => Compared::Changed,
+            compared => compared,
+        };
+    }
     if partitioner.is_some_and(|wanted| wanted != by) {
         return Compared::Conflict(format!(
-            "it exists with partitioner {by:?}, which cannot be changed: leave spec.partitioner out to adopt it"
+            "it exists with partitioner {by:?}, and only Ranges can change, to Kafka: leave spec.partitioner out to adopt it"
         ));
     }
     let Some(wanted) = segments.filter(|wanted| *wanted != has) else { return Compared::Same };

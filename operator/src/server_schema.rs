@@ -1,6 +1,10 @@
 //! A schema as an object describes it, and what the registry says about it.
 
-use geminga_proto::{names::NamespaceName, v1 as wire};
+use geminga_proto::{
+    access::{Action, Scope},
+    names::{NamespaceName, TopicName},
+    v1 as wire,
+};
 use kube::ResourceExt;
 use serde::Deserialize;
 
@@ -62,6 +66,15 @@ impl SchemaWish {
                 ..wire::SchemaSettings::default()
             }),
         })
+    }
+
+    /// The rights of which its owner needs one. The subject of a topic's keys or values has that topic's grants.
+    pub(crate) fn rights(&self) -> Vec<(Action, Scope)> {
+        let Self { namespace, subject, .. } = self;
+        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
+        let topic = topic.and_then(|topic| TopicName::parse(&format!("{namespace}/{topic}")).ok());
+        let scope = topic.map_or_else(|| Scope::Namespace(namespace.clone()), Scope::Topic);
+        [Action::Configure, Action::Create, Action::Publish].map(|one| (one, scope.clone())).into()
     }
 
     /// `tenant/namespace SUBJECT`.

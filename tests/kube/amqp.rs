@@ -107,6 +107,7 @@ async fn a_topology_is_declared_in_any_order_and_only_a_deletion_policy_deletes_
         world.kubernetes.settles("AmqpBinding", &name, "False", "InvalidSpec").await;
     }
     assert_eq!(queue().await.bindings, 1, "a renamed argument adds no binding");
+    world.delete("AmqpBinding", "paid-orders").await; // the next deletions would wait for it
     delete("AmqpExchange").await;
     delete("AmqpQueue").await;
     assert!(admin.exchanges(&shop).await.expect("listed").iter().all(|one| one.built_in));

@@ -211,7 +211,8 @@ async fn topics_are_made_kept_adopted_and_left_behind_as_their_objects_say() {
     world.topic("old", json!({})).await;
     kubernetes.settles("Topic", "old", "True", "AsSpecified").await;
     assert_eq!(world.segments("old").await, Some(5));
-    world.topic("clash", json!({"name": "old", "partitioner": "Kafka"})).await;
+    world.admin.create_topic(&topic_name("other").expect("a name"), 5).await.expect("created");
+    world.topic("clash", json!({"name": "other", "partitioner": "Pulsar"})).await;
     let clash = kubernetes.settles("Topic", "clash", "False", "Conflict").await;
     assert_eq!(condition(&clash, "Stalled")["status"], "True");
 
@@ -339,6 +340,14 @@ async fn a_schema_adds_versions_stalls_on_an_incompatible_change_and_deletes_not
         stalled["status"] == "True" && stalled["message"].to_string().contains("total"),
         "{stalled}"
     );
+    // Settings under which the version is refused too do not stay.
+    order(total(), "Full", "False", "Incompatible").await;
+    let registry = world.client.schemas(&NamespaceName::parse("public/default").expect("a name"));
+    eventually("the settings are as before", async || {
+        let own = registry.settings("orders-value").await.ok()?.own?;
+        (own.compatibility() == geminga_proto::v1::Compatibility::Backward).then_some(())
+    })
+    .await;
     assert_eq!(order(total(), "Forward", "True", "AsSpecified").await["status"]["version"], 2);
 
     let broken = json!({"clusterRef": cluster, "text": "{"});
@@ -346,7 +355,6 @@ async fn a_schema_adds_versions_stalls_on_an_incompatible_change_and_deletes_not
     kubernetes.settles("Schema", "broken", "False", "InvalidSpec").await;
 
     world.delete("Schema", "orders-value").await;
-    let registry = world.client.schemas(&NamespaceName::parse("public/default").expect("a name"));
     assert_eq!(registry.versions("orders-value", false).await.expect("they stay").len(), 2);
 }
 
@@ -438,4 +446,138 @@ async fn a_topic_gets_its_kafka_configuration_back_and_keeps_what_others_set() {
     );
     let configs = configure(&[]).await;
     assert_eq!([&configs["cleanup.policy"], &configs["segment.ms"]], ["compact,delete", "5000"]);
+}
+
+/// No object is due by the timer while the test runs, so each step shows that an event has made it due.
+const NO_RESYNC_MS: u64 = 3_600_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_has_one_owner_across_connections_and_is_handed_over_with_its_messages() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let (kubernetes, name) = (&world.kubernetes, topic_name("orders").expect("a name"));
+    let first =
+        json!({"name": "orders", "deletionPolicy": "Delete", "policies": {"retentionMs": 60_000}});
+    world.topic("old", first).await;
+    kubernetes.settles("Topic", "old", "True", "AsSpecified").await;
+    let id = world.admin.topic(&name).await.expect("it exists").id;
+
+    let servers = json!({"servers": [format!("http://localhost:{}", world.ports[0])]});
+    kubernetes.apply("GemingaConnection", "other", servers).await.expect("sound");
+    let other = json!({"kind": "GemingaConnection", "name": "other"});
+    let second = json!({"clusterRef": other, "name": "orders", "policies": {"retentionMs": 2_000}});
+    world.topic("new", second).await;
+    let loser = kubernetes.settles("Topic", "new", "False", "Conflict").await;
+    assert!(condition(&loser, "Stalled")["message"].to_string().contains("/old owns"), "{loser}");
+    assert_eq!(world.own("orders").await.retention_ms, Some(60_000));
+    eventually("the metrics name it", async || {
+        let page = metrics(world.health).await;
+        let mut stalled = page.lines().filter(|line| line.starts_with("geminga_operator_stalled{"));
+        stalled.any(|line| line.ends_with("name=\"new\"} 1")).then_some(())
+    })
+    .await;
+
+    world.delete("Topic", "old").await;
+    kubernetes.settles("Topic", "new", "True", "AsSpecified").await;
+    assert_eq!(world.admin.topic(&name).await.expect("it exists").id, id, "the same topic");
+    assert_eq!(world.own("orders").await.retention_ms, Some(2_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_objects_that_are_applied_together_one_owns_the_resource() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let cluster = json!({"kind": "GemingaConnection", "name": "out"});
+    let schema = json!({"clusterRef": cluster, "subject": "same", "text": "\"string\""});
+    let queue = json!({"clusterRef": cluster, "name": "same"});
+    for (kind, spec) in [("Schema", schema), ("AmqpQueue", queue)] {
+        let names = ["a", "b", "c", "d"];
+        let applied = names.map(|name| world.kubernetes.apply(kind, name, spec.clone()));
+        futures::future::try_join_all(applied).await.expect("sound");
+        eventually("one is ready, and the others are conflicts", async || {
+            let mut reasons = Vec::new();
+            for name in names {
+                let object = world.kubernetes.get(kind, name).await?;
+                reasons.push(condition(&object, "Ready")["reason"].as_str()?.to_owned());
+            }
+            reasons.sort();
+            (reasons == ["AsSpecified", "Conflict", "Conflict", "Conflict"]).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deletion_of_a_topic_waits_until_no_object_declares_a_subscription_of_it() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let kubernetes = &world.kubernetes;
+    world.topic("orders", json!({"deletionPolicy": "Delete"})).await;
+    kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
+    let cluster = json!({"kind": "GemingaConnection", "name": "out"});
+    let jobs = json!({"clusterRef": cluster, "topic": "public/default/orders"});
+    kubernetes.apply("Subscription", "jobs", jobs).await.expect("sound");
+
+    kubernetes.ours("Topic").delete("orders", &DeleteParams::default()).await.expect("it is there");
+    let waiting = kubernetes.settles("Topic", "orders", "False", "Deleting").await;
+    assert!(condition(&waiting, "Ready")["message"].to_string().contains("/jobs"), "{waiting}");
+    assert_eq!(world.segments("orders").await, Some(1));
+
+    world.delete("Subscription", "jobs").await;
+    eventually("it goes", async || kubernetes.get("Topic", "orders").await.is_none().then_some(()))
+        .await;
+    assert_eq!(world.segments("orders").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_whose_configuration_is_refused_is_not_created() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let config = json!({"cleanup.policy": "compact", "min.compaction.lag": 60_000});
+    world.topic("accounts", json!({"kafkaConfig": config})).await;
+    let refused = world.kubernetes.settles("Topic", "accounts", "False", "ServerRefused").await;
+    assert!(refused["status"].to_string().contains("min.compaction.lag"), "{refused}");
+    assert_eq!(world.segments("accounts").await, None);
+
+    world.topic("accounts", json!({"kafkaConfig": {"cleanup.policy": "compact"}})).await;
+    world.kubernetes.settles("Topic", "accounts", "True", "AsSpecified").await;
+    let namespace = NamespaceName::parse("public/default").expect("a name");
+    let topics = world.admin.topics(&namespace).await.expect("listed");
+    assert_eq!(Vec::from_iter(topics.iter().map(|it| &it.name)), ["public/default/accounts"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_switches_a_topic_to_kafkas_partitioner_and_a_subscription_to_the_default_type() {
+    let world = World::start().await;
+    let (kubernetes, name) = (&world.kubernetes, topic_name("orders").expect("a name"));
+    for partitioner in ["Ranges", "Kafka"] {
+        world.topic("orders", json!({"segments": 4, "partitioner": partitioner})).await;
+        kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
+    }
+    let layout = world.admin.topic(&name).await.expect("it exists").layout.expect("a layout");
+    assert_eq!(layout.partitioner(), geminga_client::Partitioner::Kafka);
+
+    let cluster = json!({"kind": "GemingaConnection", "name": "out"});
+    for kind in ["Shared", "Exclusive"] {
+        let spec = json!({"clusterRef": cluster, "topic": "public/default/orders", "type": kind});
+        kubernetes.apply("Subscription", "jobs", spec).await.expect("sound");
+        kubernetes.settles("Subscription", "jobs", "True", "AsSpecified").await;
+    }
+    let jobs = geminga_client::SubscriptionName::parse("jobs").expect("a name");
+    let settings = world.admin.subscription(&name, &jobs).await.expect("it exists").settings;
+    assert_eq!(settings.expect("settings").r#type(), geminga_client::SubscriptionType::Exclusive);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_is_ready_once_its_dead_letter_topic_can_exist() {
+    let world = World::start().await;
+    let kubernetes = &world.kubernetes;
+    world.topic("orders", json!({})).await;
+    let cluster = json!({"kind": "GemingaConnection", "name": "out"});
+    let jobs = json!({
+        "clusterRef": cluster, "topic": "public/default/orders", "deadLetterTopic": "acme/shop/dead",
+    });
+    kubernetes.apply("Subscription", "jobs", jobs).await.expect("sound");
+    let waiting = kubernetes.settles("Subscription", "jobs", "False", "ReferenceNotFound").await;
+    assert!(waiting["status"].to_string().contains("acme/shop"), "{waiting}");
+    kubernetes.apply("Tenant", "acme", json!({"clusterRef": cluster})).await.expect("sound");
+    let shop = json!({"clusterRef": cluster, "tenant": "acme"});
+    kubernetes.apply("TopicNamespace", "shop", shop).await.expect("sound");
+    kubernetes.settles("Subscription", "jobs", "True", "AsSpecified").await;
 }

@@ -12,6 +12,7 @@ use kube::{
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
+use super::ownership::Declarations;
 use crate::{
     crd::{ClusterKind, ClusterRef, GemingaCluster, GemingaConnection, Reason, StatusReport},
     kubernetes::Namespace,
@@ -53,15 +54,24 @@ pub struct Context {
     pub resync: Duration,
 }
 
-/// Turns that exclude each other, by a name of what they work at.
+/// What keeps reconciliations from working on the same resource.
 #[derive(Clone, Debug, Default)]
-pub struct Turns(Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>);
+pub struct Turns {
+    /// By a name of what they work at.
+    locks: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
+    declarations: Arc<Declarations>,
+}
 
 impl Turns {
+    /// What all objects declare, which decides whose resource it is.
+    pub(crate) fn declarations(&self) -> &Declarations {
+        &self.declarations
+    }
+
     /// Waits until no other turn works at it, and keeps others away until the guard goes. Cancel-safe.
     pub(crate) async fn begin(&self, what: &str) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.0.lock();
+            let mut locks = self.locks.lock();
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
             Arc::clone(locks.entry(what.to_owned()).or_default())
         };
@@ -289,7 +299,7 @@ mod tests {
         drop(first);
         drop(second.await);
         drop(turns.begin("c").await);
-        assert_eq!(turns.0.lock().len(), 1, "nothing is kept of what nobody works at");
+        assert_eq!(turns.locks.lock().len(), 1, "nothing is kept of what nobody works at");
     }
 
     #[test]

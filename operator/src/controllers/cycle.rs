@@ -182,7 +182,10 @@ async fn whole_turn<K: Controlled + Send + Sync>(
     if marks.dry_run && marks.deleting_since_ms.is_none() {
         shown = actions.iter().map(ToString::to_string).collect();
         let would = format!("geminga.io/dry-run is set: {} steps would be taken", shown.len());
-        report = StatusReport::idle(Reason::DryRun, would);
+        // A conflict does not come from a step.
+        if report.reason != Reason::Conflict {
+            report = StatusReport::idle(Reason::DryRun, would);
+        }
         // Nothing happens: what was noted stays noted.
         status = before.clone();
     } else {

@@ -1,12 +1,14 @@
 //! Controllers: per kind observe (reads only), plan (pure, tested from YAML), apply, and a status from what was applied.
 
 pub mod access;
+pub mod client_access;
 pub mod cluster;
 mod connection;
 pub mod context;
 mod cycle;
 pub mod marks;
 mod mirror;
+pub mod ownership;
 pub mod pods;
 mod policies;
 pub mod pool;
@@ -19,7 +21,11 @@ mod templates;
 
 use std::{fmt::Debug, hash::Hash, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::BoxFuture};
+use futures::{
+    StreamExt,
+    future::{BoxFuture, ready},
+    stream::{self, BoxStream},
+};
 use geminga_runtime::tasks::Tasks;
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -33,9 +39,9 @@ use kube::{
     Api, Resource, ResourceExt,
     api::{ApiResource, DynamicObject},
     runtime::{
-        Config, Controller,
+        Config, Controller, WatchStreamExt, applier,
         controller::{Action, Error as ControllerError},
-        reflector::ObjectRef,
+        reflector::{ObjectRef, store::Writer},
         watcher,
     },
 };
@@ -63,7 +69,10 @@ const AT_ONCE: u16 = 8;
 /// failure of `tasks`.
 pub fn start(context: Context, namespace: Option<&str>, tasks: &Tasks) {
     let context = Arc::new(context);
+    context.turns.declarations().expect_watches(namespace);
+    client_access::start(&context, namespace, tasks);
     let run = Runner { context, namespace, tasks };
+    run.cluster_identities();
     run.clusters();
     run.pools();
     run.resources::<GemingaConnection>("connections");
@@ -82,6 +91,11 @@ pub fn start(context: Context, namespace: Option<&str>, tasks: &Tasks) {
 }
 
 type Turn<K> = fn(Arc<K>, Arc<Context>) -> BoxFuture<'static, Result<Action, Error>>;
+
+type Events = BoxStream<'static, watcher::Result<watcher::Event<DynamicObject>>>;
+
+/// The end of a turn, or an error of a watch.
+type Done<K> = Result<(ObjectRef<K>, Action), ControllerError<Error, watcher::Error>>;
 
 struct Runner<'a> {
     context: Arc<Context>,
@@ -150,14 +164,55 @@ impl Runner<'_> {
         });
     }
 
-    /// The kinds that watch only themselves share one type of controller, since each type is much code.
+    /// The kinds that watch only themselves share one type of controller, since each type is much code. Its one watch fills both
+    /// its store and the declarations, which say when an object is due.
     fn untyped(&self, name: &'static str, resource: ApiResource, turn: Turn<DynamicObject>) {
-        let (client, kind) = (self.context.client.clone(), resource.kind.clone());
+        let (context, kind) = (Arc::clone(&self.context), resource.kind.clone());
+        let writer = Writer::new(resource.clone());
+        let store = writer.as_reader();
+        let events = self.watch(&resource).reflect(writer).boxed();
+        let errors = self.declare(kind.clone(), events).map(Err);
+        let due = context.turns.declarations().due(&kind).map(move |id| {
+            Ok(ObjectRef::<DynamicObject>::new_with(&id.name, resource.clone())
+                .within(&id.namespace))
+        });
+        let queue = stream::select(errors, due).take_until(self.end()).boxed();
+        let config = Config::default().concurrency(AT_ONCE);
+        let turns = applier(turn, retry::<DynamicObject>, context, store, queue, config);
+        self.spawn(name, kind, turns.boxed());
+    }
+
+    /// Tells the declarations which server each GemingaCluster stands for.
+    fn cluster_identities(&self) {
+        let resource = ApiResource::erase::<GemingaCluster>(&());
+        let errors = self.declare(resource.kind.clone(), self.watch(&resource));
+        let errors = errors.map(|error| Err(ControllerError::QueueError(error)));
+        let errors = errors.take_until(self.end()).boxed();
+        self.spawn::<DynamicObject>("cluster identities", resource.kind, errors);
+    }
+
+    fn watch(&self, resource: &ApiResource) -> Events {
+        let client = self.context.client.clone();
         let api: Api<DynamicObject> = match self.namespace {
-            Some(namespace) => Api::namespaced_with(client, namespace, &resource),
-            None => Api::all_with(client, &resource),
+            Some(namespace) => Api::namespaced_with(client, namespace, resource),
+            None => Api::all_with(client, resource),
         };
-        self.run(name, kind, Controller::new_with(api, watcher::Config::default(), resource), turn);
+        watcher(api, watcher::Config::default()).default_backoff().boxed()
+    }
+
+    /// Gives the events to the declarations, and returns the errors among them.
+    fn declare(&self, kind: String, events: Events) -> BoxStream<'static, watcher::Error> {
+        let context = Arc::clone(&self.context);
+        let errors = events.filter_map(move |event| {
+            context.turns.declarations().on_event(&kind, &event, &context);
+            ready(event.err())
+        });
+        errors.boxed()
+    }
+
+    fn end(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        let token = self.tasks.token();
+        async move { token.cancelled().await }
     }
 
     fn run<K>(&self, name: &'static str, kind: String, controller: Controller<K>, turn: Turn<K>)
@@ -165,22 +220,21 @@ impl Runner<'_> {
         K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
         K::DynamicType: Clone + Debug + Eq + Hash + Unpin,
     {
-        let context = Arc::clone(&self.context);
-        let token = self.tasks.token();
-        let end = {
-            let token = token.clone();
-            async move { token.cancelled().await }
-        };
-        let config = Config::default().concurrency(AT_ONCE);
+        let controller = controller
+            .with_config(Config::default().concurrency(AT_ONCE))
+            .graceful_shutdown_on(self.end());
+        self.spawn(name, kind, controller.run(turn, retry::<K>, Arc::clone(&self.context)).boxed());
+    }
+
+    fn spawn<K>(&self, name: &'static str, kind: String, turns: BoxStream<'static, Done<K>>)
+    where
+        K: Resource + 'static,
+    {
+        let (metrics, token) = (self.context.metrics.clone(), self.tasks.token());
         self.tasks.spawn_critical(name, async move {
-            let metrics = context.metrics.clone();
-            let turns = controller
-                .with_config(config)
-                .graceful_shutdown_on(end)
-                .run(turn, retry::<K>, context);
             let reported = turns.for_each(|done| {
                 heard(name, &kind, &metrics, done);
-                std::future::ready(())
+                ready(())
             });
             reported.await;
             if token.is_cancelled() { Ok(()) } else { Err("the controller ended by itself") }
@@ -206,12 +260,8 @@ fn retry<K>(_object: Arc<K>, _error: &Error, context: Arc<Context>) -> Action {
 }
 
 /// Watches that break are made again by the runtime, after a pause that grows; here they are only logged.
-fn heard<K>(
-    controller: &'static str,
-    kind: &str,
-    metrics: &Metrics,
-    done: Result<(ObjectRef<K>, Action), ControllerError<Error, watcher::Error>>,
-) where
+fn heard<K>(controller: &'static str, kind: &str, metrics: &Metrics, done: Done<K>)
+where
     K: Resource,
 {
     match done {

@@ -39,6 +39,7 @@ pub(crate) async fn is_terminating(client: &Client, namespace: &str) -> bool {
 /// Deletes what the objects made in external clusters, then removes every finalizer. This process's controllers must have stopped.
 pub(crate) async fn release(context: &Context, namespace: &str) {
     let kubernetes = Namespace::new(&context.client, namespace);
+    context.turns.declarations().end_namespace(namespace);
     let external = Box::pin(async {
         delete_external::<Grant>(context, &kubernetes, Ruling::cluster_ref).await;
         delete_external::<Principal>(context, &kubernetes, Ruling::cluster_ref).await;

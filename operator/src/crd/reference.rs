@@ -47,7 +47,7 @@ pub enum DeletionPolicy {
     /// The resource stays on the server, with its data.
     #[default]
     Retain,
-    /// The resource is deleted from the server, with its data.
+    /// The resource is deleted from the server, with its data, unless another object declares it or a part of it.
     Delete,
 }
 
@@ -82,10 +82,11 @@ pub struct ResourceStatus {
     /// The generation of the spec that this status is about.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Its full name on the server.
+    /// The full name of the resource that this object owns on the server; empty while it owns none.
     #[serde(default)]
     pub server_name: String,
-    /// The policies that this object has set. A policy that is removed from the spec is unset on the server.
+    /// The policies that this object has set. A policy that is removed from the spec is unset on the server. The entries
+    /// spec.partitioner and spec.type record that those fields have been applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub managed_policies: Vec<String>,

@@ -116,7 +116,7 @@ pub struct SchemaStatus {
     /// The generation of the spec that this status is about.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Its namespace and subject on the server.
+    /// The namespace and the subject that this object owns on the server; empty while it owns none.
     #[serde(default)]
     pub server_name: String,
     /// The subject's version that this object was last found as.

@@ -52,10 +52,10 @@ pub struct TopicSpec {
     /// while it has such clients, and the status names them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unordered: Option<bool>,
-    /// The mapping from keys to segments; absent: Ranges for a new topic, and an existing topic keeps its own. It cannot be
-    /// changed.
+    /// The mapping from keys to segments; absent: Ranges for a new topic, and an existing topic keeps its own. Adding Kafka, or
+    /// changing Ranges to it, switches an existing topic for good: keys then move, and every producer must follow that partitioner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[x_kube(validation = Rule::new("self == oldSelf").message("the partitioner is chosen when the topic is created"))]
+    #[x_kube(validation = Rule::new("self == oldSelf || (oldSelf == 'Ranges' && self == 'Kafka')").message("the partitioner is chosen when the topic is created, and only Ranges can change, to Kafka"))]
     pub partitioner: Option<Partitioner>,
     /// Whether the topic's rules bind every protocol; absent: it keeps its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]

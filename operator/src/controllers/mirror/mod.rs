@@ -4,7 +4,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use geminga_proto::access::Grant;
+use geminga_proto::access::{Action as Right, Grant, Scope};
 use geminga_runtime::boxed;
 use kube::ResourceExt;
 
@@ -13,6 +13,7 @@ use super::{
     context::{Context, Error, Reached},
     cycle::Controlled,
     marks::Marks,
+    ownership::{self, Ownership},
 };
 use crate::{
     crd::{self, ClusterRef, Mirror, MirrorStatus, Reason, StatusReport},
@@ -25,7 +26,16 @@ impl Controlled for Mirror {
     type Action = Action;
     const WAITS: bool = true;
 
+    fn alone(&self) -> Option<String> {
+        Some(ownership::turn_name(self))
+    }
+
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
+        if marks.deleting_since_ms.is_none()
+            && let Some(planned) = not_owned(self, marks, context).await
+        {
+            return Ok(planned);
+        }
         let report = if marks.deleting_since_ms.is_some() {
             StatusReport::working(false, Reason::Deleting, "the mirror stays on the server")
         } else if marks.paused {
@@ -56,6 +66,36 @@ impl Controlled for Mirror {
         let server = context.reach(&namespace, &self.spec.cluster_ref).await?.server()?;
         Ok(server.set_mirror(action.request.clone(), action.exists).await?)
     }
+}
+
+/// The plan of an object that does not own its mirror.
+#[boxed]
+async fn not_owned(object: &Mirror, marks: &Marks, context: &Context) -> Option<Plan> {
+    let (me, cluster) = (ownership::declaration(object), &object.spec.cluster_ref);
+    let rights = [(Right::Configure, Scope::Cluster), (Right::Operate, Scope::Cluster)];
+    let mut status = MirrorStatus { lag_seconds: None, ..object.before() };
+    // A status with a state claims the mirror, unless it reports a conflict.
+    let report = match ownership::ownership(&me, cluster, &rights, marks.paused, context).await {
+        Ok(Ownership::NotPermitted) => {
+            status.state = None;
+            let why = "PERMISSION_DENIED: a mirror needs an admin of the whole cluster";
+            StatusReport::stalled(false, Reason::ServerRefused, why)
+        }
+        Ok(part) => {
+            let report = part.conflict()?;
+            // The Topics beside this object wait for the mirror by its state.
+            if let Ok(Some(observed)) = observe(object, context).await {
+                let secret_version = status.secret_version;
+                status = MirrorStatus { secret_version, ..plan(object, observed).status };
+            }
+            report
+        }
+        Err(error) => {
+            status.state = status.state.take().filter(|_| me.is_owner);
+            error.report()
+        }
+    };
+    Some(Plan { actions: Vec::new(), status, report })
 }
 
 /// None if the cluster is gone.

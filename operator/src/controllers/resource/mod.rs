@@ -1,17 +1,23 @@
 //! Tenants, namespaces, topics, subscriptions and AMQP's resources: one controller for these kinds.
 
+mod check;
+mod observe;
 pub mod plan;
 
 use geminga_client::Reason;
 use geminga_runtime::boxed;
 use kube::ResourceExt;
 
-use self::plan::{Action, Observed, Target, kafka_names, plan};
+use self::{
+    observe::{observe, observe_deleted},
+    plan::{Action, Observed, Target, is_field, plan},
+};
 use super::{
-    context::{Context, Error, Reached},
+    context::{Context, Error},
     cycle::{Controlled, Planned},
     marks::Marks,
     mirror::awaited,
+    ownership::{self, Declaration},
 };
 use crate::{
     crd::{ClusterRef, DeletionPolicy, ResourceStatus},
@@ -20,54 +26,13 @@ use crate::{
     server_resource::{Described, ServerResource, Wish},
 };
 
-fn nothing_found(target: Target) -> Observed {
-    Observed { target, found: None, own_policies: Default::default(), kafka_changes: Vec::new() }
-}
-
-/// The resource's state on the server, or the reason why it is unknown. No `managed`: its policies do not matter.
-async fn observe(
-    namespace: &str,
-    cluster: &ClusterRef,
-    wish: Option<&Wish>,
-    managed: Option<&[String]>,
-    context: &Context,
-) -> Result<Observed, Error> {
-    let server = match context.reach(namespace, cluster).await? {
-        Reached::Gone => return Ok(nothing_found(Target::Gone)),
-        Reached::Silent(why) => return Ok(nothing_found(Target::Silent(why))),
-        Reached::Server(server) => server,
-    };
-    let Some(wish) = wish else { return Ok(nothing_found(Target::Answers)) };
-    let found = match server.find(&wish.resource).await {
-        Ok(found) => found,
-        Err(ServerError::Unreachable(why)) => return Ok(nothing_found(Target::Silent(why))),
-        Err(refused) => return Err(refused.into()),
-    };
-    let mut observed = Observed { found, ..nothing_found(Target::Answers) };
-    let Some(managed) = managed else { return Ok(observed) };
-    let has_policies =
-        !wish.policies.is_empty() || !wish.kafka_config.is_empty() || !managed.is_empty();
-    if let (Some(scope), Some(_), true) =
-        (wish.resource.policy_scope(), &observed.found, has_policies)
-    {
-        observed.own_policies = server.policies(&scope).await?;
-        let (set, mut unset) = (&wish.kafka_config, kafka_names(managed));
-        unset.retain(|name| !set.contains_key(name));
-        if !set.is_empty() || !unset.is_empty() {
-            match server.configure_kafka(&scope, set, &unset, true).await {
-                // A server without this call has nothing of ours to un-set.
-                Err(ServerError::Refused { reason: Reason::InvalidRequest, .. })
-                    if set.is_empty() => {}
-                changes => observed.kafka_changes = changes?,
-            }
-        }
-    }
-    Ok(observed)
-}
-
 impl<K: Described> Controlled for K {
     type Action = Action;
     const WAITS: bool = true;
+
+    fn alone(&self) -> Option<String> {
+        Some(ownership::turn_name(self))
+    }
 
     async fn plan(
         &self,
@@ -76,8 +41,8 @@ impl<K: Described> Controlled for K {
     ) -> Result<Planned<Action, ResourceStatus>, Error> {
         let before = self.before();
         let wish = self.wish().map_err(|error| error.to_string());
-        let namespace = self.namespace().unwrap_or_default();
-        planned(&namespace, self.cluster_ref(), wish, marks, before, context).await
+        let me = ownership::declaration(self);
+        planned(&me, self.cluster_ref(), wish, marks, before, context).await
     }
 
     async fn apply(
@@ -92,19 +57,25 @@ impl<K: Described> Controlled for K {
             Action::AddFinalizer => return Ok(kubernetes.set_finalizer(self, true).await?),
             Action::RemoveFinalizer => return Ok(kubernetes.set_finalizer(self, false).await?),
             Action::Note(names) => {
-                so_far.managed_policies.clone_from(names);
+                so_far.managed_policies.retain(|name| is_field(name));
+                so_far.managed_policies.extend_from_slice(names);
                 return Ok(kubernetes.write_status::<K>(&self.name_any(), so_far).await?);
             }
-            Action::Announce(_) => return Ok(()),
+            Action::Announce(_) | Action::Keep(_) => return Ok(()),
             _ => {}
         }
-        take(action, &namespace, self.cluster_ref(), context).await
+        take(action, &namespace, self.cluster_ref(), context).await?;
+        // It owns what it has changed, even if a later step fails.
+        if let Action::Create(resource) | Action::Update(resource) = action {
+            so_far.server_name = resource.full_name();
+        }
+        Ok(())
     }
 }
 
 #[boxed]
 async fn planned(
-    namespace: &str,
+    me: &Declaration,
     cluster: &ClusterRef,
     wish: Result<Wish, String>,
     marks: &Marks,
@@ -122,28 +93,32 @@ async fn planned(
         }
         Ok(wish)
     });
-    // The server is not asked about objects that are left alone, or whose deletion changes nothing there.
-    let deletes = wish.as_ref().is_ok_and(|wish| wish.deletion == DeletionPolicy::Delete);
-    let looks = if marks.deleting_since_ms.is_some() {
-        marks.finalizer && deletes && !marks.paused && !marks.dry_run
-    } else {
-        !marks.paused && wish.is_ok()
-    };
-    let observed = if looks {
-        let wish = wish.as_ref().ok();
-        let managed =
-            marks.deleting_since_ms.is_none().then_some(before.managed_policies.as_slice());
-        match observe(namespace, cluster, wish, managed, context).await {
-            // A server that refuses even reads must not block the object's deletion forever.
-            Err(Error::Server(error)) if marks.deleting_since_ms.is_some() => {
-                nothing_found(Target::Silent(error.to_string()))
-            }
-            observed => observed?,
+    let namespace = &me.id.namespace;
+    let observed = match (marks.deleting_since_ms, &wish) {
+        (Some(_), Ok(wish))
+            if wish.deletion == DeletionPolicy::Delete
+                && marks.finalizer
+                && !marks.paused
+                && !marks.dry_run =>
+        {
+            observe_deleted(me, cluster, wish, context).await?
         }
-    } else {
-        nothing_found(Target::Answers)
+        // Its deletion changes nothing on the server.
+        (Some(_), _) => Observed::nothing(Target::Answers),
+        (None, wish) => {
+            match observe(me, cluster, wish.as_ref().ok(), marks, &before, context).await {
+                Err(error) if has_lost_rights(wish.as_ref().ok(), &error) => {
+                    let status = ResourceStatus { server_name: String::new(), ..before };
+                    return Ok(Planned { actions: Vec::new(), status, report: error.report() });
+                }
+                observed => observed?,
+            }
+        }
     };
     let decided = plan(&wish, marks, &before, &observed, context.clock.now());
+    if let Some(report) = check::refusal(&decided.actions, namespace, cluster, context).await? {
+        return Ok(Planned { actions: Vec::new(), status: before, report });
+    }
     for action in &decided.actions {
         if let Action::Create(resource) = action
             && let Some(report) = awaited(resource, namespace, cluster, context).await?
@@ -151,13 +126,23 @@ async fn planned(
             return Ok(Planned { actions: Vec::new(), status: before, report });
         }
     }
+    let name = wish.map_or_else(|_| before.server_name.clone(), |w| w.resource.full_name());
     let status = ResourceStatus {
-        server_name: wish.map_or_else(|_| before.server_name.clone(), |w| w.resource.full_name()),
+        server_name: if decided.is_owner { name } else { String::new() },
         managed_policies: decided.managed_policies,
         removed_policies: decided.removed_policies,
         ..ResourceStatus::default()
     };
     Ok(Planned { actions: decided.actions, status, report: decided.report })
+}
+
+/// For the resources whose rights are not asked for, because reading them needs the same ones.
+fn has_lost_rights(wish: Option<&Wish>, error: &Error) -> bool {
+    wish.is_some_and(|wish| wish.resource.rights().is_empty())
+        && matches!(
+            error,
+            Error::Server(ServerError::Refused { reason: Reason::PermissionDenied, .. })
+        )
 }
 
 /// Takes a step on the server.
@@ -170,6 +155,10 @@ async fn take(
 ) -> Result<(), Error> {
     let server = context.reach(namespace, cluster).await?.server()?;
     match action {
+        Action::TryKafka { topic, partitioner, set } => {
+            check::try_kafka(&*server, topic, *partitioner, set).await?;
+        }
+        Action::UseKafkaPartitioner(topic) => server.use_kafka_partitioner(topic).await?,
         Action::Create(resource) => server.create(resource).await?,
         Action::Update(resource) => server.update(resource).await?,
         Action::SetPolicies { scope, set, unset } => server.set_policies(scope, set, unset).await?,
@@ -182,7 +171,11 @@ async fn take(
             }
             done => done?,
         },
-        Action::AddFinalizer | Action::RemoveFinalizer | Action::Note(_) | Action::Announce(_) => {}
+        Action::AddFinalizer
+        | Action::RemoveFinalizer
+        | Action::Note(_)
+        | Action::Announce(_)
+        | Action::Keep(_) => {}
     }
     Ok(())
 }

@@ -1,29 +1,41 @@
 //! Plans the steps for a tenant, namespace, topic, subscription or AMQP resource. Pure.
 //!
 //! ```text
-//! being deleted ──► Retain: let go │ Delete: delete, then let go │ cluster gone, or silent for LET_GO: let go
-//! otherwise     ──► finalizer as the deletion policy needs it ─► create │ update │ conflict ─► policies: note, set, un-set later
+//! being deleted ──► Retain, or declared by another object: let go │ others declare a part: wait │ Delete: delete, then let go
+//!                   │ cluster gone, or waited for LET_GO: let go
+//! otherwise     ──► another object owns it: conflict │ finalizer as the deletion policy needs it ─► create │ update │ conflict
+//!                   ─► policies: note, set, un-set later
 //! ```
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use geminga_proto::names::TopicName;
 use geminga_runtime::clock::Timestamp;
 use serde::Deserialize;
 
 use crate::{
     controllers::marks::Marks,
+    controllers::ownership::{Ownership, Spared},
     controllers::policies::{
         Changes, DueChanges, due_changes, mention_waiting, write_announcement,
     },
-    crd::{DeletionPolicy, PolicyValues, Reason, ResourceStatus, StatusReport},
+    crd::{
+        ConditionStatus, ConditionType, DeletionPolicy, Partitioner, PolicyValues, Reason,
+        ResourceStatus, StatusReport, SubscriptionKind,
+    },
     server_resource::{Compared, Found, KAFKA_POLICIES, KafkaConfig, ServerResource, Wish},
 };
 
-/// The time that a deletion waits for an unreachable or refusing server before the finalizer is removed anyway.
+/// The time that a deletion waits for an unreachable or refusing server, or for other objects, before the finalizer is removed anyway.
 pub const LET_GO: Duration = Duration::from_secs(300);
 
 /// In the status, the names of Kafka's configuration stand among the policies, behind this prefix.
 const KAFKA: &str = "kafka:";
+
+/// Among the policies in the status: the spec's partitioner Kafka has been applied. The server does not show whether it has.
+const PARTITIONER: &str = "spec.partitioner";
+/// Among the policies in the status: the subscription has its type from this object, which may therefore give it the default again.
+const TYPE: &str = "spec.type";
 
 /// Whether the cluster that the object names can be asked.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -52,6 +64,35 @@ pub struct Observed {
     /// The names of Kafka's configuration that differ from the spec, or have left it and are still set.
     #[serde(default)]
     pub kafka_changes: Vec<String>,
+    /// The server checks Kafka's configuration only on a topic that exists.
+    #[serde(default)]
+    pub kafka_unchecked: bool,
+    /// The object's part in the resource.
+    #[serde(default)]
+    pub ownership: Ownership,
+    /// What keeps the resource from being deleted.
+    #[serde(default)]
+    pub spared: Option<Spared>,
+    /// What the spec refers to that does not exist, as a sentence.
+    #[serde(default)]
+    pub missing: Option<String>,
+}
+
+impl Observed {
+    /// Nothing is known of the resource.
+    #[must_use]
+    pub fn nothing(target: Target) -> Self {
+        Self {
+            target,
+            found: None,
+            own_policies: PolicyValues::new(),
+            kafka_changes: Vec::new(),
+            kafka_unchecked: false,
+            ownership: Ownership::Owner,
+            spared: None,
+            missing: None,
+        }
+    }
 }
 
 /// A step, in the order in which they are taken.
@@ -65,6 +106,19 @@ pub enum Action {
     Note(Vec<String>),
     /// Changes nothing. Its event says that these policies have left the spec, and will be un-set.
     Announce(Vec<String>),
+    /// Changes nothing. Its event says why the resource is not deleted.
+    Keep(String),
+    /// Has the server check Kafka's configuration of a new topic, on an empty topic that is created and deleted for that.
+    TryKafka {
+        /// The topic that is to be created.
+        topic: TopicName,
+        /// Its partitioner.
+        partitioner: Option<Partitioner>,
+        /// The whole configuration in the spec.
+        set: KafkaConfig,
+    },
+    /// Ends the refusal of keys on a topic whose Kafka producers have used a partitioner of their own.
+    UseKafkaPartitioner(TopicName),
     /// Creates it.
     Create(ServerResource),
     /// Changes what can be changed.
@@ -103,6 +157,9 @@ impl fmt::Display for Action {
             Self::RemoveFinalizer => f.write_str("remove finalizer"),
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
             Self::Announce(names) => write_announcement(f, names),
+            Self::Keep(why) => f.write_str(why),
+            Self::TryKafka { topic, .. } => write!(f, "check the Kafka configuration of {topic}"),
+            Self::UseKafkaPartitioner(topic) => write!(f, "switch {topic} to Kafka's partitioner"),
             Self::Create(resource) => write!(f, "create {resource}"),
             Self::Update(resource) => write!(f, "update {resource}"),
             Self::SetPolicies { scope, set, unset } => {
@@ -134,6 +191,8 @@ pub struct Plan {
     pub managed_policies: Vec<String>,
     /// Those of them that wait to be un-set, with the time at which each left the spec.
     pub removed_policies: BTreeMap<String, i64>,
+    /// Whether the object owns the resource when all of them succeeded.
+    pub is_owner: bool,
 }
 
 /// Decides. `before` is the status that was last written.
@@ -146,7 +205,17 @@ pub fn plan(
     now: Timestamp,
 ) -> Plan {
     let wanted = wish.as_ref().map(wanted).unwrap_or_default();
-    let managed = before.managed_policies.clone();
+    let mut managed = before.managed_policies.clone();
+    let applied = wish.as_ref().ok().and_then(|wish| applied_field(&wish.resource));
+    // An older operator has applied this spec, and recorded no field.
+    if let Some(field) = applied
+        && is_settled(before, marks)
+        && !managed.iter().any(|name| name == field)
+    {
+        managed.push(field.to_owned());
+    }
+    let may_own = observed.ownership == Ownership::Owner;
+    let is_owner = may_own && !before.server_name.is_empty();
     let mut removed = before.removed_policies.clone();
     removed.retain(|name, _| !wanted.contains_key(name));
     let only = |report| Plan {
@@ -154,9 +223,18 @@ pub fn plan(
         report,
         managed_policies: managed.clone(),
         removed_policies: removed.clone(),
+        is_owner,
     };
     if let Some(since) = marks.deleting_since_ms {
-        return deletion(wish.as_ref().ok(), marks, observed, now.since(Timestamp(since)), managed);
+        let waited = now.since(Timestamp(since));
+        let (actions, report) = deletion(wish.as_ref().ok(), marks, observed, waited);
+        return Plan { actions, removed_policies: BTreeMap::new(), ..only(report) };
+    }
+    if let Some(report) = observed.ownership.conflict() {
+        // Without the finalizer its deletion deletes nothing, even if the owner goes at the same time.
+        let actions =
+            Vec::from_iter((marks.finalizer && !marks.paused).then_some(Action::RemoveFinalizer));
+        return Plan { actions, ..only(report) };
     }
     if marks.paused {
         return only(StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
@@ -178,29 +256,45 @@ pub fn plan(
     let mut actions = finalizer(wish.deletion, marks);
     let mut report = StatusReport::ready();
     match &observed.found {
-        None => actions.push(Action::Create(wish.resource.clone())),
-        Some(found) => match wish.resource.compare(found) {
-            Compared::Same => {}
-            Compared::Changed => actions.push(Action::Update(wish.resource.clone())),
-            Compared::Outgrown(why) => {
-                report = StatusReport::stalled(true, Reason::SegmentsNeverShrink, why);
+        None => actions.extend(creation(wish, observed)),
+        Some(found) => {
+            let recorded = |field: &str| managed.iter().any(|name| name == field);
+            match compare(&wish.resource, found, recorded(TYPE)) {
+                Compared::Same => {}
+                Compared::Changed => actions.push(Action::Update(wish.resource.clone())),
+                Compared::Outgrown(why) => {
+                    report = StatusReport::stalled(true, Reason::SegmentsNeverShrink, why);
+                }
+                Compared::Conflict(why) => {
+                    return only(StatusReport::stalled(false, Reason::Conflict, why));
+                }
             }
-            Compared::Conflict(why) => {
-                return only(StatusReport::stalled(false, Reason::Conflict, why));
+            // Only the edit that adds it: an adoption says nothing about the producers.
+            if let ServerResource::Topic { name, partitioner: Some(Partitioner::Kafka), .. } =
+                &wish.resource
+                && matches!(found, Found::Topic { partitioner: Partitioner::Kafka, .. })
+                && is_owner
+                && !recorded(PARTITIONER)
+            {
+                actions.push(Action::UseKafkaPartitioner(name.clone()));
             }
-        },
+        }
+    }
+    if let Some(missing) = &observed.missing {
+        report = StatusReport::working(false, Reason::ReferenceNotFound, missing.as_str());
     }
     if let Some(Found::Amqp { ignored, .. }) = &observed.found
         && !ignored.is_empty()
     {
         report.message = format!("as specified; without effect: {}", ignored.join(", "));
     }
+    let policies = Vec::from_iter(managed.iter().filter(|name| !is_field(name)).cloned());
     let DueChanges {
         changes: Changes { note, mut set, mut unset },
         announce,
-        managed: managed_policies,
+        managed: mut managed_policies,
         removed: removed_policies,
-    } = due_changes(&wanted, &managed, &removed, &own(wish, observed), now);
+    } = due_changes(&wanted, &policies, &removed, &own(wish, observed), now);
     actions.extend(note.map(Action::Note));
     if set.keys().chain(&unset).any(|name| name.starts_with(KAFKA)) {
         actions.push(Action::ConfigureKafka {
@@ -219,7 +313,51 @@ pub fn plan(
     }
     actions.extend(announce.map(Action::Announce));
     mention_waiting(&mut report, &removed_policies);
-    Plan { actions, report, managed_policies, removed_policies }
+    managed_policies.extend(applied.map(str::to_owned));
+    Plan { actions, report, managed_policies, removed_policies, is_owner: may_own }
+}
+
+/// Whether this name among the policies of a status stands for a field of the spec.
+pub(super) fn is_field(name: &str) -> bool {
+    name == PARTITIONER || name == TYPE
+}
+
+/// The field that the status records once this resource has been applied.
+fn applied_field(resource: &ServerResource) -> Option<&'static str> {
+    match resource {
+        ServerResource::Topic { partitioner: Some(Partitioner::Kafka), .. } => Some(PARTITIONER),
+        ServerResource::Subscription { settings, .. } => {
+            (settings.kind != SubscriptionKind::default()).then_some(TYPE)
+        }
+        _ => None,
+    }
+}
+
+/// Whether the last status says that the present spec is ready.
+fn is_settled(before: &ResourceStatus, marks: &Marks) -> bool {
+    before.conditions.iter().any(|condition| {
+        (condition.type_, condition.status, condition.observed_generation)
+            == (ConditionType::Ready, ConditionStatus::True, marks.generation)
+    })
+}
+
+fn compare(resource: &ServerResource, found: &Found, has_set_type: bool) -> Compared {
+    match (resource.compare(found), found) {
+        (Compared::Conflict(_), Found::Subscription(_)) if has_set_type => Compared::Changed,
+        (compared, _) => compared,
+    }
+}
+
+fn creation(wish: &Wish, observed: &Observed) -> Vec<Action> {
+    let mut actions = Vec::new();
+    if let ServerResource::Topic { name, partitioner, .. } = &wish.resource
+        && observed.kafka_unchecked
+    {
+        let (topic, set) = (name.clone(), wish.kafka_config.clone());
+        actions.push(Action::TryKafka { topic, partitioner: *partitioner, set });
+    }
+    actions.push(Action::Create(wish.resource.clone()));
+    actions
 }
 
 /// Kafka's names among those of a status.
@@ -266,37 +404,49 @@ fn deletion(
     marks: &Marks,
     observed: &Observed,
     waited: Duration,
-    managed_policies: Vec<String>,
-) -> Plan {
-    let plan = |actions, message: &str| Plan {
-        actions,
-        report: StatusReport::working(false, Reason::Deleting, message),
-        managed_policies: managed_policies.clone(),
-        removed_policies: BTreeMap::new(),
+) -> (Vec<Action>, StatusReport) {
+    let plan = |actions: Vec<Action>, message: &str| {
+        (actions, StatusReport::working(false, Reason::Deleting, message))
     };
     if !marks.finalizer {
         return plan(Vec::new(), "nothing waits for the operator");
     }
-    let let_go = |message| plan(vec![Action::RemoveFinalizer], message);
+    let let_go = |message: &str| plan(vec![Action::RemoveFinalizer], message);
     let Some(wish) = wish.filter(|wish| wish.deletion == DeletionPolicy::Delete) else {
         return let_go("the resource stays on the server");
     };
     if marks.paused || marks.dry_run {
         return let_go("paused or dry-run: the resource stays on the server");
     }
+    let keep = |why: String| {
+        let why = format!("keep {}: {why}", wish.resource);
+        plan(vec![Action::Keep(why), Action::RemoveFinalizer], "the resource stays on the server")
+    };
     match (&observed.target, &observed.found) {
         (Target::Gone, _) => let_go("the cluster is gone, together with its resources"),
         (Target::Silent(_), _) if waited >= LET_GO => {
             let_go("the server does not answer: the resource stays on it")
         }
-        (Target::Silent(why), _) => Plan {
-            actions: Vec::new(),
-            report: StatusReport::working(false, Reason::ServerUnreachable, why.as_str()),
-            managed_policies,
-            removed_policies: BTreeMap::new(),
-        },
+        (Target::Silent(why), _) => {
+            (Vec::new(), StatusReport::working(false, Reason::ServerUnreachable, why.as_str()))
+        }
         (Target::Answers, None) => let_go("it is not on the server any more"),
         (Target::Answers, Some(_)) => {
+            match &observed.spared {
+                Some(Spared::Declared(other)) => return keep(format!("the {other} declares it")),
+                Some(Spared::Needed(other)) if waited >= LET_GO => {
+                    return keep(format!("the {other} still needs it"));
+                }
+                // They may be deleted together, in any order.
+                Some(Spared::Needed(other)) => {
+                    let why = format!(
+                        "the {other} declares something that this deletion could delete: delete that object too, or the resource stays on the server after {} minutes",
+                        LET_GO.as_secs() / 60
+                    );
+                    return plan(Vec::new(), &why);
+                }
+                None => {}
+            }
             let delete =
                 Action::Delete { resource: wish.resource.clone(), last_try: waited >= LET_GO };
             plan(vec![delete, Action::RemoveFinalizer], "deleted on the server")

@@ -10,6 +10,7 @@ use super::{
     cycle::Controlled,
     marks::Marks,
     mirror::awaited_name,
+    ownership::{self, Ownership},
 };
 use crate::{
     crd::{Reason, Schema, SchemaStatus, StatusReport},
@@ -36,24 +37,36 @@ impl Controlled for Schema {
     type Action = Action;
     const WAITS: bool = true;
 
+    fn alone(&self) -> Option<String> {
+        Some(ownership::turn_name(self))
+    }
+
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
-        let report = match (left_alone(marks), SchemaWish::of(self)) {
-            (Some(report), _) => report,
-            (None, Err(why)) => StatusReport::stalled(false, Reason::InvalidSpec, why),
-            (None, Ok(wish)) => {
-                let observed = observe(self, &wish, context).await?;
-                let planned = plan(&wish, &self.before(), &observed);
-                if planned.actions.is_empty() {
-                    return Ok(planned);
-                }
-                let (namespace, spec) = (self.namespace().unwrap_or_default(), &self.spec);
-                match awaited_name(&spec.namespace, &namespace, &spec.cluster_ref, context).await? {
-                    Some(report) => report,
-                    None => return Ok(planned),
-                }
-            }
+        let (wish, cluster) = (SchemaWish::of(self), &self.spec.cluster_ref);
+        let mut part = Ownership::Owner;
+        if marks.deleting_since_ms.is_none() {
+            let me = ownership::declaration(self);
+            let rights = wish.as_ref().map(SchemaWish::rights).unwrap_or_default();
+            let is_idle = marks.paused || wish.is_err();
+            part = ownership::ownership(&me, cluster, &rights, is_idle, context).await?;
+        }
+        let only = |report| Plan { actions: Vec::new(), status: self.before(), report };
+        let mut planned = match (part.conflict().or_else(|| left_alone(marks)), wish) {
+            (Some(report), _) => only(report),
+            (None, Err(why)) => only(StatusReport::stalled(false, Reason::InvalidSpec, why)),
+            (None, Ok(wish)) => plan(&wish, &self.before(), &observe(self, &wish, context).await?),
         };
-        Ok(Plan { actions: Vec::new(), status: self.before(), report })
+        let namespace = self.namespace().unwrap_or_default();
+        if !planned.actions.is_empty()
+            && let Some(report) =
+                awaited_name(&self.spec.namespace, &namespace, cluster, context).await?
+        {
+            planned = only(report);
+        }
+        if part != Ownership::Owner {
+            planned.status.server_name.clear();
+        }
+        Ok(planned)
     }
 
     async fn apply(
@@ -74,9 +87,17 @@ impl Controlled for Schema {
                 let server = reach().await?.server()?;
                 server.configure_subject(wish, unset).await?;
             }
-            Action::Register(wish) => {
+            Action::Register(wish, undo) => {
                 let server = reach().await?.server()?;
-                server.register_schema(wish).await?;
+                let registered = server.register_schema(wish).await;
+                // The registry checks a schema only under the settings that are in force.
+                if let (Err(ServerError::Refused { .. }), Some(settings)) = (&registered, undo) {
+                    let mut unset = Vec::from_iter(wish.settings.keys().cloned());
+                    unset.retain(|name| !settings.contains_key(name));
+                    let before = SchemaWish { settings: settings.clone(), ..wish.clone() };
+                    server.configure_subject(&before, &unset).await?;
+                }
+                registered?;
             }
         }
         Ok(())

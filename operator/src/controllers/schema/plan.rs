@@ -1,7 +1,7 @@
 //! Plans the steps for a schema. Pure.
 //!
 //! ```text
-//! settings: note, set, un-set ─► registered: ready │ new: register │ incompatible: stalled │ a reference is missing: wait
+//! a reference is missing: wait │ settings: note, set, un-set ─► registered: ready │ new: register │ incompatible: stalled
 //! ```
 
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::{
         marks::Marks,
         policies::{Changes, changes},
     },
-    crd::{Reason, SchemaStatus, StatusReport},
+    crd::{PolicyValues, Reason, SchemaStatus, StatusReport},
     server_schema::{SchemaSeen, SchemaState, SchemaWish},
 };
 
@@ -37,8 +37,8 @@ pub enum Action {
     Note(Vec<String>),
     /// Gives the subject the settings of the spec, and un-sets these.
     Configure(SchemaWish, Vec<String>),
-    /// Adds a version.
-    Register(SchemaWish),
+    /// Adds a version. If it is refused, the subject gets these settings back.
+    Register(SchemaWish, Option<PolicyValues>),
 }
 
 impl fmt::Display for Action {
@@ -50,7 +50,7 @@ impl fmt::Display for Action {
                 wish.settings.keys().try_for_each(|name| write!(f, " set {name}"))?;
                 unset.iter().try_for_each(|name| write!(f, " un-set {name}"))
             }
-            Self::Register(wish) => write!(f, "add a version to {}", wish.full_name()),
+            Self::Register(wish, _) => write!(f, "add a version to {}", wish.full_name()),
         }
     }
 }
@@ -74,7 +74,7 @@ pub fn left_alone(marks: &Marks) -> Option<StatusReport> {
 /// Decides. `before` is the status that was last written.
 #[must_use]
 pub fn plan(wish: &SchemaWish, before: &SchemaStatus, observed: &Observed) -> Plan {
-    let mut status = SchemaStatus { server_name: wish.full_name(), ..before.clone() };
+    let mut status = before.clone();
     let mut actions = Vec::new();
     let report = match observed {
         Observed::Gone => {
@@ -82,7 +82,11 @@ pub fn plan(wish: &SchemaWish, before: &SchemaStatus, observed: &Observed) -> Pl
             StatusReport::working(false, Reason::ClusterNotFound, why)
         }
         Observed::Silent(why) => StatusReport::unknown(Reason::ServerUnreachable, why.as_str()),
+        Observed::Answers(SchemaSeen { state: SchemaState::Waits(why), .. }) => {
+            StatusReport::working(false, Reason::ParentNotFound, why.as_str())
+        }
         Observed::Answers(seen) => {
+            status.server_name = wish.full_name();
             let Changes { note, set, unset } =
                 changes(&wish.settings, &before.managed_settings, &seen.settings);
             let reconfigures = !set.is_empty() || !unset.is_empty();
@@ -94,15 +98,13 @@ pub fn plan(wish: &SchemaWish, before: &SchemaStatus, observed: &Observed) -> Pl
                     (status.version, status.id) = (Some(i64::from(*version)), Some(i64::from(*id)));
                     StatusReport::ready()
                 }
-                SchemaState::Waits(why) => {
-                    StatusReport::working(false, Reason::ParentNotFound, why.as_str())
-                }
                 SchemaState::Incompatible(why) if !reconfigures => {
                     StatusReport::stalled(false, Reason::Incompatible, why.as_str())
                 }
                 // New settings may accept what the present ones refuse. The next reconciliation reads the version.
-                SchemaState::New | SchemaState::Incompatible(_) => {
-                    actions.push(Action::Register(wish.clone()));
+                _ => {
+                    let undo = reconfigures.then(|| seen.settings.clone());
+                    actions.push(Action::Register(wish.clone(), undo));
                     StatusReport::working(false, Reason::Applying, "a version is being added")
                 }
             }

@@ -1,0 +1,9 @@
+fact: a partitioner that an older operator has reported as ready is not applied again
+kind: Topic
+spec: {partitioner: Kafka}
+marks: {generation: 2}
+before:
+  serverName: public/default/orders
+  conditions: [{type: Ready, status: "True", observedGeneration: 2, lastTransitionTime: "2026-01-01T00:00:00Z", reason: AsSpecified, message: ""}]
+observed: {found: {topic: {segments: 4, partitioner: Kafka}}}
+expect: {actions: [], ready: "True", reason: AsSpecified, status: {managedPolicies: [spec.partitioner]}}
