@@ -42,6 +42,8 @@ pub enum ParsedKey {
     Owner(Bundle),
     /// `pins`
     Pins,
+    /// `clock`
+    Clock,
     /// `active/<topic id>`
     ActiveTopic(TopicId),
     /// `tenants/<tenant>`
@@ -301,6 +303,12 @@ pub fn owners() -> Key {
 #[must_use]
 pub fn pins() -> Key {
     key("pins".to_owned())
+}
+
+/// The recent jumps forward of the clocks that have stamped messages.
+#[must_use]
+pub fn clock() -> Key {
+    key("clock".to_owned())
 }
 
 /// The time until which a topic is active (O4). It is in no backup.
@@ -578,6 +586,7 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
         return match text {
             "cluster" => Some(ParsedKey::Cluster),
             "backup" => Some(ParsedKey::Backup),
+            "clock" => Some(ParsedKey::Clock),
             "paired" => Some(ParsedKey::Paired),
             "pins" => Some(ParsedKey::Pins),
             _ => None,

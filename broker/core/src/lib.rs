@@ -26,6 +26,7 @@
 //! | [`extension`], [`hooks`] | the calls of the exchanges and the mirrors, and the core's calls to the exchanges |
 
 pub mod ciphertext;
+mod clock_jumps;
 pub mod context;
 pub mod default_retention;
 mod discovery;

@@ -45,6 +45,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    clock_jumps,
     context::{BrokerContext, BrokerDrain, SegmentOwner, SharedContext, shutting_down},
     extension::{CoreAccess, CoreExtension},
     lifecycle,
@@ -218,6 +219,7 @@ impl BrokerCore {
         let failover_pause = geminga_ownership::presence::failover_pause(config.heartbeat());
         let absences = BrokerAbsences::new(pause_min, failover_pause, metrics.absences.clone());
         tasks.spawn("pause detector", Arc::clone(&absences).stay_awake());
+        let jumps_known = clock_jumps::start(&store, &managed, tasks);
         let ownership = Ownership::start(OwnershipParts {
             config: config.clone(),
             instance: random.uuid(),
@@ -250,6 +252,7 @@ impl BrokerCore {
             ownership.registered().await;
             authorizer.caught_up(1).await;
             catalog.pairings().loaded().await;
+            jumps_known.cancelled().await;
         };
         if timeout(LEASE_DEADLINE, known).await.is_err() {
             return Err(BrokerStartError::Lease);
@@ -512,6 +515,7 @@ impl BrokerCore {
     pub fn shutdown(self, grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (shared, deadline) = (&self.handle.shared, Instant::now() + grace);
+            shared.ownership.managed().hand_over_clock().await;
             let mut handing_over = Box::pin(shared.ownership.stop(deadline));
             // A hand-over that hangs must not take all the time from the connections.
             let is_handed_over = timeout(grace / 2, &mut handing_over).await.is_ok();
@@ -528,6 +532,7 @@ impl BrokerCore {
             shared.draining.begin(grace);
             shared.streams.shutdown(grace + STOP_GRACE).await;
             shared.ownership.close(shutting_down()).await;
+            shared.ownership.managed().hand_over_clock().await;
             if let Some(extension) = &self.extension {
                 extension.stop().await;
             }

@@ -14,6 +14,7 @@ use geminga_runtime::boxed;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
+    clock_jumps,
     cold::{
         ColdStorage,
         marker::{self, Contents, Purpose},
@@ -72,6 +73,18 @@ impl ManagedLedgers {
     #[must_use]
     pub fn time(&self) -> &Timekeeper {
         &self.0.time
+    }
+
+    /// Stores the jumps forward of this broker's clock for all brokers. Runs until it is dropped.
+    #[boxed]
+    pub async fn store_clock_jumps(&self) {
+        clock_jumps::run(&self.0).await;
+    }
+
+    /// Stores a jump that the next owners of this broker's segments must know. It waits for the store only briefly.
+    #[boxed]
+    pub async fn hand_over_clock(&self) {
+        clock_jumps::hand_over(&self.0).await;
     }
 
     /// The ledger list of a new segment, for the transaction that creates its topic.

@@ -62,7 +62,8 @@ mod cursor_copies;
 // Resources that all segments of a broker share.
 mod resources;
 
-// Ledgers are read, deleted, and taken over.
+// Ledgers are read, deleted, and taken over; jumps of the clock are stored.
+mod clock_jumps;
 mod read;
 mod removal;
 mod takeover;

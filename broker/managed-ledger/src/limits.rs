@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(expires_before(&none, now(900)), None);
         let ttl = TierPolicy { ttl_ms: Some(100), ..none.clone() };
         assert_eq!(expires_before(&ttl, now(900)), Some(800));
-        assert_eq!(expires_before(&ttl, Moment { now_ms: 900, certain_ms: 99 }), None);
+        assert_eq!(expires_before(&ttl, Moment::steady(900, 99)), None);
         assert_eq!(expires_before(&ttl, now(50)), Some(0), "a clock that is new");
         let quota = |action| TierPolicy {
             backlog_quota_ms: Some(40),

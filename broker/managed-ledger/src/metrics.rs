@@ -29,6 +29,8 @@ geminga_runtime::metrics! {
         pub rolls: Counter = "geminga_managed_ledger_rolls", "Ledger rollovers";
         pub chapters: Counter = "geminga_managed_ledger_chapters", "Index ledgers created for runs of old ledgers"; // M6
         pub fenced: Counter = "geminga_managed_ledger_fenced", "Segments that were fenced";
+        pub clock_doubt: Gauge = "geminga_managed_ledger_clock_doubt" in Seconds,
+            "Time that does not count as the age of older messages, because a broker's clock has jumped ahead";
         pub load_duration: Histogram = "geminga_managed_ledger_load_duration" in Seconds, "Takeover and load of a segment",
             duration_histogram();
         pub cache_hits: Counter = "geminga_managed_ledger_cache_hits", "Batches read at the tail, from memory";

@@ -14,7 +14,7 @@ use geminga_proto::{
     ids::{LedgerId, generation_base_64},
 };
 use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, tasks::Tasks};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::sweeper::Sweeper;
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
     group_commit::GroupCommit,
     list::Listed,
     metrics::ManagedLedgerMetrics,
-    moment::{Moment, Timekeeper},
+    moment::{Jump, Moment, Timekeeper},
     owned_names::Owners,
 };
 
@@ -93,6 +93,8 @@ geminga_runtime::thread_safe! {
         /// The rows of index ledgers, by ledger id.
         pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
         pub(crate) time: Timekeeper,
+        /// The last jump of its own clock that this broker has stored. It is locked while one is stored.
+        pub(crate) stored_jump: Mutex<Option<Jump>>,
         pub(crate) sweeper: Sweeper,
         /// Each segment that takes a part of `due_times_bytes` holds a clone.
         pub(crate) due_times_users: Arc<()>,
@@ -136,6 +138,7 @@ impl Resources {
             offload_bytes: ByteBudget::new(offload_bytes),
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),
+            stored_jump: Mutex::default(),
             sweeper: Sweeper::default(),
             due_times_users: Arc::default(),
             due_indexes: DueIndexBudget::new(config.due_times_bytes / 2),

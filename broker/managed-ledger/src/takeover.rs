@@ -87,8 +87,12 @@ impl Takeover<'_> {
         let Self { segment, claim, .. } = *self;
         let store = &self.resources.grouped;
         let list_key = keys::segment_list(segment);
-        let found = store.get(&list_key).await?;
-        let Some(found) = found else { return Err(LoadError::NotFound) };
+        // The last owner may just have stored a jump of its clock, which no watch has delivered yet (MD2).
+        let mut found = store.get_many(&[list_key.clone(), keys::clock()]).await?;
+        if let Some(jump) = found.pop().flatten() {
+            self.resources.time.learn(&jump);
+        }
+        let Some(found) = found.pop().flatten() else { return Err(LoadError::NotFound) };
         let mut list = List::decode(&found.value)?;
         let read_epoch = list.epoch;
 

@@ -71,6 +71,7 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
             .prop_map(Incarnation)
             .prop_map(|id| (settled_limbo(id), ParsedKey::SettledLimbo(id))),
         Just((cluster(), ParsedKey::Cluster)),
+        Just((clock(), ParsedKey::Clock)),
         Just((paired(), ParsedKey::Paired)),
         Just((pins(), ParsedKey::Pins)),
         any::<u64>()

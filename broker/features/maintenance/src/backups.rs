@@ -272,6 +272,7 @@ fn is_urgent(key: &Key) -> bool {
         | K::DrainingBroker(_)
         | K::AutoRecoveryPause
         | K::ClusterPolicies
+        | K::Clock
         | K::ObjectStore(_)
         | K::Tenant(_)
         | K::Namespace(_)

@@ -140,7 +140,7 @@ mod tests {
             third,
             "a clock that was set back"
         );
-        let doubtful = Moment { now_ms: 9_000, certain_ms: 99 };
+        let doubtful = Moment::steady(9_000, 99);
         assert_eq!(third.after_round(Offset(40), doubtful, 100), third, "a clock not proven yet");
     }
 

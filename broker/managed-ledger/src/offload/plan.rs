@@ -330,7 +330,7 @@ mod tests {
             let forced = BTreeSet::from([LedgerId(3)]);
             let situation = Situation {
                 list: &list,
-                now: Moment { now_ms, certain_ms },
+                now: Moment::steady(now_ms, certain_ms),
                 policy: policy.as_ref(),
                 slowest: slowest.map(Offset),
                 dedup_next: Offset(dedup_next),

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Command, CursorChange, ManagedLedger};
 use crate::{
     backlog::{self, Backlog},
+    clock_jumps,
     cursor::Cursor,
     dedup::ProducerId,
     error::{ProducerError, PublishError, SettleError},
@@ -411,13 +412,14 @@ impl ManagedLedger {
         !matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
     }
 
-    /// Closes cleanly: finishes pending work and closes the ledgers. Idempotent.
+    /// Closes cleanly: finishes pending work, closes the ledgers, and stores a jump of the clock for the next owner. Idempotent.
     #[boxed]
     pub async fn close(&self) {
         let (answer, done) = oneshot::channel();
         if self.commands.send(Command::Close(answer)).await.is_ok() {
             let _ = done.await;
         }
+        clock_jumps::hand_over(&self.shared.resources).await;
     }
 
     fn command<T, E>(

@@ -350,6 +350,7 @@ impl Publishing {
         answer: Answer<Stored, PublishError>,
         now_ms: u64,
     ) -> bool {
+        self.shared.resources.time.note_stamp(now_ms);
         let publish_time_ms = self.stamp(now_ms);
         batch.payload =
             geminga_records::with_append_time(batch.format, batch.payload, publish_time_ms);

@@ -28,6 +28,9 @@ impl Publishing {
             0 => now_ms,
             time_ms => time_ms.min(now_ms),
         };
+        if own_ms == now_ms {
+            self.shared.resources.time.note_stamp(now_ms);
+        }
         // Another cluster's entry stays as it is, and `copied_batch` has checked its size.
         let is_exported = self.shared.role().is_standby;
         if !is_exported || header.publish_time_ms == 0 {
