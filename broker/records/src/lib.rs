@@ -9,6 +9,7 @@
 //! | [`filter::Filter`] tests their headers | subscriptions and readers with a filter |
 //! | [`Payload::retain`] leaves records out and keeps format, codec and offsets | compaction, reads of a compacted view |
 //! | `Writer::write` takes a record of any format | conversion: [`as_native`], [`kafka::as_kafka`] |
+//! | [`StoredBatch::decoded_bytes`] finds the size of the records | readers, which are charged before a conversion |
 //! | [`Joiner`] makes one message of its chunks | readers of other formats, before the conversion |
 //! | [`pulsar::entries`] writes native messages one by one | Pulsar consumers, which get their own format as it is stored |
 //!
@@ -16,6 +17,7 @@
 //! This crate does not know ledgers, topics or connections.
 
 mod convert;
+mod decoded_size;
 mod envelope;
 pub mod filter;
 pub mod kafka;
@@ -30,6 +32,7 @@ use geminga_proto::records::Damaged;
 
 pub use self::{
     convert::as_native,
+    decoded_size::why_unconverted,
     envelope::{Chunk, Envelope},
     payload::{Payload, Record, Records, Retained, with_append_time},
     pulsar::Joiner,

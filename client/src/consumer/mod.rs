@@ -28,6 +28,7 @@ mod segment_stream;
 mod settles;
 mod source;
 mod suspects;
+mod unconverted;
 mod unseen;
 mod urgency;
 mod warnings;

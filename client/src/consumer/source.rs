@@ -19,6 +19,7 @@ use super::{
     segment_stream::Inbound,
     settles::{NEVER, millis},
     suspects::{Admission, InWork},
+    unconverted::why_unconverted,
 };
 use crate::{
     codec::read_record,
@@ -331,7 +332,7 @@ impl Batch {
 
 fn open_records(delivery: Delivery) -> Result<Records, Damaged> {
     if delivery.format == i32::from(PayloadFormat::Pulsar) {
-        return Err(Damaged("a Pulsar batch that is encrypted, or is not valid".into()));
+        return Err(why_unconverted(&delivery.payload));
     }
     if delivery.format == i32::from(PayloadFormat::KafkaV2) {
         return Err(Damaged(

@@ -18,8 +18,8 @@ pub use self::{
         external::{GroupConfig, GroupStart},
     },
     reader::{
-        ClientBatchFormat, Isolation, OpenProducer, ReadBatch, ReadFailure, ReadVisibility,
-        ReadableSegment, ReadableTopic, TimestampSought,
+        ClientBatchFormat, Isolation, OpenProducer, ReadBatch, ReadFailure, ReadOutcome,
+        ReadVisibility, ReadableSegment, ReadableTopic, TimestampSought,
     },
     rosters::{RosterChanges, RosterKey, StoredRoster},
     state_store::{STATE_BYTES_MAX, StateRead, StateStore, StateVersion, *},

@@ -36,6 +36,7 @@ use geminga_records::WrappingSequence;
 use geminga_runtime::{boxed, budget::Permit};
 pub use geminga_subscriptions::segment_reader::Isolation;
 use geminga_subscriptions::{
+    conversion::{ConversionCharge, ConversionMemory, ConversionPlan},
     read_budget,
     segment_reader::{
         BatchFilter, MissingOffsets, ReadMemory, ReadSource, SegmentReadLimits, SegmentReader,
@@ -72,6 +73,9 @@ pub trait ClientBatchFormat {
     /// The stored batch cannot be decoded.
     fn encode(&self, stored: &StoredBatch) -> Result<Self::Batch, Damaged>;
 
+    /// The decoded size of a batch, unless [`Self::encode`] passes it on as it is stored.
+    fn bytes_to_convert(&self, stored: &StoredBatch) -> Option<usize>;
+
     /// A batch that takes the last offset of a run of aborted messages, and moves a client past them. None leaves a gap.
     fn aborted(&self) -> Option<Self::Batch>;
 
@@ -87,6 +91,16 @@ pub struct ReadBatch<B> {
     pub batch: B,
     /// It is made of one stored batch alone.
     pub is_stored: bool,
+    /// The memory of a converted batch that exceeds the bytes of its read. It must be kept until the batch is written.
+    pub charge: Option<ConversionCharge>,
+}
+
+#[derive(Debug)]
+pub enum ReadOutcome<B> {
+    /// With the offset for the next read.
+    Batches(Vec<ReadBatch<B>>, Offset),
+    /// Nothing was converted: the next batch needs a [charge](ReadableSegment::await_charge) of this many bytes.
+    NeedsCharge(u64),
 }
 
 #[derive(Debug)]
@@ -371,6 +385,16 @@ impl ReadableSegment<'_> {
         if read_budget::is_scarce(budget) { None } else { budget.try_acquire(batch_bytes) }
     }
 
+    /// Waits for the memory of a converted batch; none if that takes too long. The caller must hold no other charge. Cancel-safe.
+    pub async fn await_charge(&self, bytes: u64) -> Option<ConversionCharge> {
+        self.conversion_memory().charge(bytes).await
+    }
+
+    fn conversion_memory(&self) -> ConversionMemory {
+        let tenant = read_budget::reader_of(&self.segment, None).tenant;
+        ConversionMemory::of(&self.groups.core.shares, tenant)
+    }
+
     /// Checks the caller's right again, after a wait in which it may have lost its grant.
     ///
     /// # Errors
@@ -407,8 +431,9 @@ impl ReadableSegment<'_> {
         Err(ReadFailure::OutOfRange(format!("offset {offset} is not within {start} to {end}")))
     }
 
-    /// Reads about `bytes_max` bytes of batches from the one that contains `from`, which must be before the end. Also returns the offset
-    /// for the next read. Offsets without messages are passed, so there is no batch only at the end, or within a very long gap.
+    /// Reads about `bytes_max` bytes of batches from the one that contains `from`, which must be before the end. Offsets without
+    /// messages are passed, so there is no batch only at the end, or within a very long gap. It never waits for a charge: `awaited` is
+    /// the one that an earlier read has asked for.
     ///
     /// # Errors
     /// The first batch cannot be read. READ_DAMAGED if it never can.
@@ -417,7 +442,8 @@ impl ReadableSegment<'_> {
         format: &F,
         from: u64,
         bytes_max: usize,
-    ) -> Result<(Vec<ReadBatch<F::Batch>>, Offset), ReadFailure> {
+        mut awaited: Option<ConversionCharge>,
+    ) -> Result<ReadOutcome<F::Batch>, ReadFailure> {
         let source = ReadSource::Stored { view: self.view, isolation: self.isolation };
         let mut reader = SegmentReader::new(&self.groups.core, &self.segment, source, Offset(from));
         // A batch within `bytes_max` has its share of the budget already.
@@ -425,11 +451,12 @@ impl ReadableSegment<'_> {
         let deadline = Instant::now() + SKIP_MAX;
         loop {
             let from = reader.position();
-            let (batches, next) = self.read_once(format, &mut reader, bytes_max).await?;
+            let read = self.read_once(format, &mut reader, bytes_max, &mut awaited).await?;
+            let ReadOutcome::Batches(batches, next) = read else { return Ok(read) };
             let is_in_gap = batches.is_empty() && from < next && next.0 < self.end();
             // Without markers a client makes progress only by answers, which must come within its own deadline.
             if !is_in_gap || format.aborted().is_none() || Instant::now() >= deadline {
-                return Ok((batches, next));
+                return Ok(ReadOutcome::Batches(batches, next));
             }
             reader.seek(next);
             consume_budget().await; // cached batches never wait
@@ -441,7 +468,8 @@ impl ReadableSegment<'_> {
         format: &F,
         reader: &mut SegmentReader<'_>,
         bytes_max: usize,
-    ) -> Result<(Vec<ReadBatch<F::Batch>>, Offset), ReadFailure> {
+        awaited: &mut Option<ConversionCharge>,
+    ) -> Result<ReadOutcome<F::Batch>, ReadFailure> {
         let from = reader.position();
         let limits = SegmentReadLimits {
             bytes_max: bytes_max as u64,
@@ -451,16 +479,28 @@ impl ReadableSegment<'_> {
             // The client gets a batch for each run of aborted messages.
             batches: BatchFilter::All,
         };
-        let batches = match reader.next(limits).await {
+        let mut batches = match reader.next(limits).await {
             Ok(read) => read.batches,
-            Err(error) => return Ok((Vec::new(), self.resume_offset(from, error)?)),
+            Err(error) => {
+                return Ok(ReadOutcome::Batches(Vec::new(), self.resume_offset(from, error)?));
+            }
         };
         if batches.is_empty() {
-            return Ok((Vec::new(), reader.position()));
+            return Ok(ReadOutcome::Batches(Vec::new(), reader.position()));
+        }
+        let plan = ConversionPlan::of(&batches, bytes_max, |batch| format.bytes_to_convert(batch));
+        batches.truncate(plan.count);
+        let mut charge = None;
+        if let Some(bytes) = plan.excess_bytes {
+            charge = self.conversion_memory().try_charge(bytes, awaited.take());
+            if charge.is_none() {
+                return Ok(ReadOutcome::NeedsCharge(bytes));
+            }
         }
         let has_chunks = batches.iter().any(|it| it.chunk_to_join(PayloadFormat::Native).is_some());
         let joined = self.segment.ledger().join_chunks(batches, PayloadFormat::Native, bytes_max);
         let batches = joined.await.map_err(|error| storage_errors::of_read(&error))?;
+        let _decoding = self.groups.core.large_reads.turn_to_decode(plan.largest_bytes).await;
         let (mut all, mut bytes, mut next) = (Vec::with_capacity(batches.len()), 0, from);
         // A batch may be larger in the client's format.
         for (n, stored) in batches.iter().enumerate() {
@@ -481,7 +521,10 @@ impl ReadableSegment<'_> {
             }
             next = stored.end();
         }
-        Ok((all, next))
+        if let Some(last) = all.last_mut() {
+            last.charge = charge;
+        }
+        Ok(ReadOutcome::Batches(all, next))
     }
 
     /// The offset at which the client continues after a failed read at `from`, if it may skip trimmed offsets.
@@ -521,6 +564,7 @@ impl ReadableSegment<'_> {
                 end,
                 batch,
                 is_stored: false,
+                charge: None,
             }));
         }
         if !stored.is_for(None) {
@@ -553,6 +597,7 @@ impl ReadableSegment<'_> {
             end,
             batch,
             is_stored: stored.header.kept_runs.is_empty(),
+            charge: None,
         }))
     }
 

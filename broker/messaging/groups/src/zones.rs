@@ -2,8 +2,9 @@
 //! answers with the places of the batches. The follower reads those from its zone's bookies.
 
 use geminga_base::{config::ListenerAddressing, errors::Refusal};
-use geminga_core::OwningBroker;
-use geminga_proto::{ids::Offset, internal::v1::StoredRun, reason::Reason};
+use geminga_connections::limits::{ConversionMemory, is_large};
+use geminga_core::{OwningBroker, Session};
+use geminga_proto::{ids::Offset, internal::v1::StoredRun, names::NamespaceName, reason::Reason};
 
 use crate::{
     ConsumerGroups,
@@ -40,12 +41,13 @@ impl ReadableSegment<'_> {
 }
 
 impl ConsumerGroups {
-    /// Reads a run from an owner's answer to this caller.
+    /// Reads a run from an owner's answer to this caller. It does not wait for a charge, since the answer may hold others.
     ///
     /// # Errors
     /// NOT_OWNER: the caller must read from the owner.
     pub async fn read_run<F: ClientBatchFormat>(
         &self,
+        (session, namespace): (&Session, &NamespaceName),
         format: &F,
         run: &StoredRun,
     ) -> Result<Vec<ReadBatch<F::Batch>>, Refusal> {
@@ -61,12 +63,23 @@ impl ConsumerGroups {
         let read = self.zone_reads.read(shared.ownership.managed(), run).await;
         let mut all = Vec::new();
         for stored in read.map_err(|error| refused(error.to_string()))? {
+            let (decoded, mut charge) =
+                (format.bytes_to_convert(&stored).unwrap_or(0) as u64, None);
+            if is_large(decoded) {
+                let tenant = namespace.tenant().as_str();
+                session.connection.unsent().count_for_named(tenant, &shared.shares);
+                let taken = ConversionMemory::of(&shared.shares, tenant).try_charge(decoded, None);
+                let used_up = || refused("the memory for converted batches is used up".to_owned());
+                charge = Some(taken.ok_or_else(used_up)?);
+            }
+            let _decoding = shared.large_reads.turn_to_decode(decoded).await;
             let batch = format.encode(&stored).map_err(|why| refused(why.to_string()))?;
             all.push(ReadBatch {
                 base: stored.base_offset,
                 end: stored.end(),
                 batch,
                 is_stored: true,
+                charge,
             });
         }
         Ok(all)

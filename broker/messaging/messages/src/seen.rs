@@ -9,6 +9,7 @@ use geminga_proto::{
     records::{Damaged, Records},
     v1::{Codec, Delivery, PayloadFormat, Record, done_request::Release},
 };
+use geminga_subscriptions::conversion::why_unconverted;
 use prost::Message;
 
 use crate::{fields, fields::FIELDS_MAX, received_id::ReceivedId};
@@ -136,11 +137,8 @@ fn decode(record: Bytes) -> Result<Record, String> {
 
 fn open(delivery: &Delivery) -> Result<Records, Damaged> {
     let known = PayloadFormat::try_from(delivery.format);
-    if known == Ok(PayloadFormat::Pulsar) {
-        return Err(Damaged("a Pulsar batch that is encrypted, or is not valid".to_owned()));
-    }
     if !matches!(known, Ok(PayloadFormat::Unspecified | PayloadFormat::Native)) {
-        return Err(Damaged(format!("the payload's format {} is unknown", delivery.format)));
+        return Err(why_unconverted(delivery));
     }
     let codec = Codec::try_from(delivery.codec)
         .map_err(|_| Damaged(format!("the payload's codec {} is unknown", delivery.codec)))?;

@@ -395,7 +395,8 @@ pub async fn explain_here(
     let mut explained =
         ask(shared, segment, &subscription, DispatcherCommand::Explain, deadline).await?;
     if let Some(stuck) = &mut explained.stuck {
-        Box::pin(read_key(segment, stuck, shared.core.config.limits.busy_after / 4)).await;
+        Box::pin(read_key(&shared.core, segment, stuck, shared.core.config.limits.busy_after / 4))
+            .await;
     } else if let Some(link) = ParentLink::of(segment, &subscription.name, subscription.id) {
         Box::pin(name_blocker(&shared.core, link, &mut explained)).await;
     }

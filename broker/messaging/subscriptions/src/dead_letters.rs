@@ -30,14 +30,16 @@ use geminga_proto::{
     names::{SubscriptionName, TopicName, part},
     reason::Reason,
     records,
-    v1::{Batch, PublishRequest, SubscriptionSettings},
+    v1::{Batch, PayloadFormat, PublishRequest, SubscriptionSettings},
 };
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    ForwardVerdict, ForwardedKind, MessageForwarder, Subscriptions, copies,
+    ForwardVerdict, ForwardedKind, MessageForwarder, Subscriptions,
+    conversion::{NativeConversion, read_unconverted},
+    copies,
     copies::{Copy, Extent, Origin, Source},
     dead_letter_topic, router, scheduled,
 };
@@ -223,7 +225,7 @@ impl DeadLetters {
         for letter in letters.iter().take(limits.batch_records_max as usize) {
             let is_read = source.as_ref().is_some_and(|source| source.has(letter.offset));
             if !is_read && !matches!(extent, Extent::Absent(_)) {
-                match read(segment, letter.offset).await {
+                match read(shared, segment, letter.offset).await {
                     Ok(Some(stored)) => source = Some(Source::new(stored)),
                     Err(refusal) if copies.all.is_empty() => return Err(refusal),
                     Ok(None) | Err(_) => break,
@@ -385,15 +387,24 @@ pub(super) fn producer(segment: &Segment, subscription: &Subscription) -> String
 
 /// The batch that has a message; none when the message was trimmed, lost, aborted or compacted away, and there is nothing to copy. The same
 /// holds for the earlier chunks of a message, which the copy of its last one includes.
-pub(super) async fn read(segment: &Segment, offset: u64) -> Result<Option<StoredBatch>, Refusal> {
+pub(super) async fn read(
+    context: &SharedContext,
+    segment: &Segment,
+    offset: u64,
+) -> Result<Option<StoredBatch>, Refusal> {
     let (ledger, offset) = (segment.ledger(), Offset(offset));
     let stable = ledger.stable_offset();
     let has_it = |batch: &StoredBatch| {
         !batch.is_stand_in()
             && batch.kept().iter().any(|(first, last)| (*first..=*last).contains(&offset))
     };
-    match ledger.read_past_open(offset, 1, 1).await {
-        Ok(stored) => match stored.into_iter().next() {
+    let read = async {
+        let stored = read_unconverted(ledger, offset, 1, 1).await?;
+        let (format, from) = (PayloadFormat::Native, offset);
+        NativeConversion { context, ledger, format, from, bytes_max: 1 }.run(stored, None).await
+    };
+    match read.await {
+        Ok((stored, _)) => match stored.into_iter().next() {
             // A consumer can reject a message that it never got, with a handle of an earlier owner.
             Some(found) if found.txn().is_some() && found.end() > stable => Err(Refusal::new(
                 Reason::Busy,

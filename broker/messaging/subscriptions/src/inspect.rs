@@ -32,7 +32,7 @@ pub async fn inspect_here(
     segment: &Arc<Segment>,
     call: &InspectMessage,
 ) -> Result<Vec<InspectedMessage>, Refusal> {
-    let stored = dead_letters::read(segment, call.offset).await?;
+    let stored = dead_letters::read(&shared.core, segment, call.offset).await?;
     let stored = stored.ok_or_else(|| Refusal::request("the message has just been deleted"))?;
     let place = (call.offset - stored.base_offset.0) as usize;
     let schedule = stored.header.index.as_ref().map(|index| index.schedule(place));
@@ -118,7 +118,10 @@ impl StoredMessage<'_> {
     async fn is_filtered(&self, subscription: &Subscription) -> Result<bool, Refusal> {
         let Some(filter) = parse_filter(&subscription.queue.filter)? else { return Ok(false) };
         let ranges = [OffsetRange { first: self.offset, last: self.offset }];
-        Ok(ReaderFilter::new(filter).matching(&self.stored, &ranges).await.is_empty())
+        Ok(ReaderFilter::new(filter)
+            .matching(&self.shared.core, &self.stored, &ranges)
+            .await
+            .is_empty())
     }
 
     fn facts(&self, subscription: &Subscription, is_filtered: bool) -> SettledFacts {

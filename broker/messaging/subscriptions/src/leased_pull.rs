@@ -6,6 +6,7 @@ use std::{collections::VecDeque, sync::Arc};
 use bytes::Bytes;
 use geminga_base::{errors::Refusal, storage_errors};
 use geminga_catalog::Subscription;
+use geminga_connections::limits::{ConversionMemory, is_large};
 use geminga_core::{ciphertext::check_not_encrypted, context::SharedContext};
 use geminga_dispatcher::{RetryBackoff, SettleVerb};
 use geminga_managed_ledger::ReadError;
@@ -21,7 +22,10 @@ use geminga_proto::{
 };
 use geminga_records::kafka::as_kafka;
 
-use crate::{Subscriptions, calls::ask, commits::find};
+use crate::{Subscriptions, calls::ask, commits::find, read_budget};
+
+/// An answer ends at this many times the bytes of a pull, so that a slightly larger format does not cut it short.
+const CONVERTED_TIMES: usize = 2;
 
 /// Leased messages, and their records in the order of their offsets.
 #[derive(Default)]
@@ -32,6 +36,8 @@ struct Pulled {
     damaged: Vec<Delivery>,
     /// Deliveries whose messages a compaction has removed since the dispatcher read them.
     gone: Vec<Delivery>,
+    /// Deliveries for which the answer has no memory. They are released, and use up no attempt.
+    postponed: Vec<Delivery>,
 }
 
 /// The deliveries without their payloads, and the Kafka batches that hold exactly their messages.
@@ -64,7 +70,8 @@ pub async fn pull_leased_here(
     deliveries.iter_mut().for_each(|delivery| delivery.payload = Bytes::new());
     deliveries.sort_unstable_by_key(first);
     match read(&shared.core, segment, deliveries.clone().into(), limits.outbox_bytes_max).await {
-        Ok(Pulled { leased, batches, damaged, gone }) => {
+        Ok(Pulled { leased, batches, damaged, gone, postponed }) => {
+            settle(shared, segment, &subscription, postponed, unseen).await;
             settle(shared, segment, &subscription, gone, |runs| SettleVerb::Accept { runs }).await;
             let reason = || "the message cannot be decoded".to_owned();
             settle(shared, segment, &subscription, damaged, |runs| SettleVerb::Reject {
@@ -75,17 +82,15 @@ pub async fn pull_leased_here(
             Ok((leased, batches))
         }
         Err(refusal) => {
-            let unseen = |runs| SettleVerb::Release {
-                runs,
-                delay_ms: None,
-                counts: false,
-                reason: String::new(),
-                backs_off: false,
-            };
             settle(shared, segment, &subscription, deliveries, unseen).await;
             Err(refusal)
         }
     }
+}
+
+fn unseen(runs: Vec<(u64, u64)>) -> SettleVerb {
+    let reason = String::new();
+    SettleVerb::Release { runs, delay_ms: None, counts: false, reason, backs_off: false }
 }
 
 fn first(delivery: &Delivery) -> u64 {
@@ -97,7 +102,8 @@ fn runs(delivery: &Delivery) -> impl Iterator<Item = (u64, u64)> {
     delivery.deliver.iter().map(|range| (range.first, range.last + 1))
 }
 
-/// Each delivery is within one stored batch.
+/// Each delivery is within one stored batch. The dispatcher has counted compressed bytes, so the answer may end early. It waits for memory
+/// only while it is empty, and without the stored batches.
 async fn read(
     shared: &SharedContext,
     segment: &Segment,
@@ -105,6 +111,8 @@ async fn read(
     bytes_max: usize,
 ) -> Result<Pulled, Refusal> {
     let (ledger, mut pulled) = (segment.ledger(), Pulled::default());
+    let memory = ConversionMemory::of(&shared.shares, read_budget::reader_of(segment, None).tenant);
+    let (mut answer_bytes, mut awaited, mut has_waited) = (0, None, false);
     while let Some(from) = unread.front().map(first) {
         let messages: u64 = unread.iter().flat_map(runs).map(|(start, end)| end - start).sum();
         // A leased message is committed, but may lie behind an open transaction.
@@ -119,11 +127,22 @@ async fn read(
         if batches.last().is_none_or(|last| last.end().0 <= from) {
             return Err(Refusal::new(Reason::Busy, format!("message {from} cannot be read now")));
         }
+        let mut lacking = None;
         for stored in batches {
             pulled.gone.extend(below(&mut unread, stored.base_offset));
             let own = below(&mut unread, stored.end());
             if own.is_empty() {
                 continue;
+            }
+            let decoded = stored.only(own.iter().flat_map(runs)).bytes_to_convert_to_kafka();
+            let decoded = decoded.unwrap_or(0) as u64;
+            let is_full = answer_bytes >= CONVERTED_TIMES * bytes_max;
+            let needs_charge = is_large(decoded) && !is_full;
+            let charge = needs_charge.then(|| memory.try_charge(decoded, awaited.take())).flatten();
+            if is_full || (needs_charge && charge.is_none()) {
+                own.into_iter().rev().for_each(|delivery| unread.push_front(delivery));
+                lacking = Some(decoded);
+                break;
             }
             let joined = ledger.join_chunks(vec![stored], PayloadFormat::KafkaV2, bytes_max).await;
             let mut joined = joined.map_err(|error| storage_errors::of_read(&error))?;
@@ -132,16 +151,31 @@ async fn read(
                 continue;
             };
             let leased = stored.only(own.iter().flat_map(runs));
+            let _decoding = shared.large_reads.turn_to_decode(decoded).await;
             match check_not_encrypted(shared, segment, &leased).and_then(|()| as_kafka(&leased)) {
                 Ok(served) if served.messages() > 0 => {
-                    pulled.batches.extend(served.at(stored.base_offset));
+                    answer_bytes += served.bytes();
+                    let [head, mut rest] = served.at(stored.base_offset);
+                    if let Some(charge) = charge {
+                        charge.attach(&mut rest);
+                    }
+                    pulled.batches.extend([head, rest]);
                     pulled.leased.extend(own);
                 }
                 _ if leased.messages() == 0 => pulled.gone.extend(own),
                 _ => pulled.damaged.extend(own),
             }
         }
+        if let Some(bytes) = lacking {
+            if pulled.batches.is_empty() && !std::mem::replace(&mut has_waited, true) {
+                awaited = memory.charge(bytes).await;
+            }
+            if awaited.is_none() || !pulled.batches.is_empty() {
+                break;
+            }
+        }
     }
+    pulled.postponed = unread.into();
     Ok(pulled)
 }
 

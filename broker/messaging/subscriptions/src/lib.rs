@@ -36,6 +36,7 @@ mod calls;
 mod commits;
 mod consume;
 mod consumers;
+pub mod conversion;
 mod copies;
 mod coverage;
 mod dead_letter_topic;

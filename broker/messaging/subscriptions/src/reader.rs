@@ -421,7 +421,8 @@ impl Reader {
             }
             let mut whole = as_stored(&stored);
             if let Some(filter) = &mut self.filter {
-                let matching = Box::pin(filter.matching(&stored, &whole.deliver)).await;
+                let matching =
+                    Box::pin(filter.matching(&self.shared.core, &stored, &whole.deliver)).await;
                 whole.deliver = matching;
             }
             let last = whole.deliver.last().map(|range| range.last);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use geminga_core::context::BrokerContext;
 use geminga_proto::{ids::Offset, v1::OffsetRange};
 use geminga_publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
 use geminga_records::{StoredBatch, filter::Filter};
@@ -25,16 +26,17 @@ impl ReaderFilter {
     /// The matching messages among these ranges of a batch.
     pub(super) async fn matching(
         &mut self,
+        context: &BrokerContext,
         stored: &StoredBatch,
         ranges: &[OffsetRange],
     ) -> Vec<OffsetRange> {
         let (base, count) = (stored.base_offset, stored.header.count as usize);
         let wanted = match self.last.take() {
             Some((offset, wanted)) if offset == base && wanted.len() == count => wanted,
-            _ if stored.header.uncompressed_size as usize <= INFLATE_INLINE_BYTES_MAX => {
-                self.filter.wanted(stored)
-            }
+            _ if stored.decoded_bytes() <= INFLATE_INLINE_BYTES_MAX => self.filter.wanted(stored),
             _ => {
+                let _decoding =
+                    context.large_reads.turn_to_decode(stored.decoded_bytes() as u64).await;
                 let (filter, stored) = (Arc::clone(&self.filter), stored.clone());
                 inflate_elsewhere(move || filter.wanted(&stored)).await
             }

@@ -1,7 +1,7 @@
 //! The read of a segment without a cursor, for readers' streams, peeks, consumers that pull by offset, and fail-backs.
 //!
 //! ```text
-//! turn for a large batch ─► share of the budget ─► log or compacted view ─► skip missing offsets ─► filter batches
+//! turn for a large batch ─► share of the budget ─► log or compacted view ─► convert ─► skip missing offsets ─► filter batches
 //! ```
 //! The caller chooses the messages that its client gets. So it also charges them to the delivery rate, and records their spans.
 
@@ -20,7 +20,10 @@ use geminga_proto::{
 };
 use geminga_runtime::budget::Permit;
 
-use crate::read_budget;
+use crate::{
+    conversion::{NativeConversion, ReadTurn},
+    read_budget,
+};
 
 /// A position in a segment that this broker owns. It holds no memory between reads.
 pub struct SegmentReader<'a> {
@@ -144,11 +147,13 @@ impl<'a> SegmentReader<'a> {
         if let Some(copies) = limits.memory.copies() {
             let batch_bytes = self.segment.ledger().uncached_batch_bytes(self.position);
             let holder = read_budget::reader_of(self.segment, self.subscription);
-            turn = Some(self.context.large_reads.turn(holder, batch_bytes).await);
+            turn = Some(ReadTurn::take(self.context, holder, batch_bytes).await);
             permit = read_budget::share(&self.context.dispatch_bytes, copies * bytes_max);
             bytes_max = readable_bytes(permit.as_ref().map(Permit::bytes), copies);
         }
-        let mut batches = match self.read(bytes_max as usize, limits.messages_max).await {
+        let read = self.read(bytes_max as usize, limits.messages_max, turn.as_mut()).await;
+        let turn = turn.and_then(|turn| turn.turn);
+        let mut batches = match read {
             Ok(CompactedRead { batches, next }) => {
                 self.position = next;
                 batches
@@ -182,12 +187,21 @@ impl<'a> SegmentReader<'a> {
         &self,
         bytes: usize,
         messages: usize,
+        turn: Option<&mut ReadTurn<'_>>,
     ) -> Result<CompactedRead, CompactedReadError> {
-        let (ledger, from) = (self.segment.ledger(), self.position);
+        let (context, ledger, from) = (self.context, self.segment.ledger(), self.position);
+        let conversion =
+            |format| NativeConversion { context, ledger, format, from, bytes_max: bytes };
         let batches = match self.source {
-            ReadSource::Log(format) => ledger.read_for(format, from, bytes, messages).await?,
+            ReadSource::Log(format) => {
+                let stored = ledger.read_as_stored(from, bytes, messages).await?;
+                conversion(format).run(stored, turn).await?.0
+            }
             ReadSource::Compacted { format, since } => {
-                return ledger.read_compacted_for(format, from, since, bytes, messages).await;
+                let read = ledger.read_compacted_as_stored(from, since, bytes, messages).await?;
+                let (batches, is_all) = conversion(format).run(read.batches, turn).await?;
+                let next = batches.last().filter(|_| !is_all).map_or(read.next, StoredBatch::end);
+                return Ok(CompactedRead { batches, next });
             }
             ReadSource::Stored { view, isolation } => match (view, isolation) {
                 (LogView::Full, Isolation::Committed) => {

@@ -3,6 +3,7 @@
 //! A key or a handler's error may quote the message (S1). So a segment's owner writes sentences without them, and the called broker
 //! adds them for a caller who may consume the subscription.
 
+use geminga_core::context::SharedContext;
 use geminga_ownership::Segment;
 use geminga_proto::v1::{StuckCause, StuckMessage};
 use tokio::time::{Duration, timeout};
@@ -45,8 +46,14 @@ pub fn describe_stuck(stuck: &mut StuckMessage, may_consume: bool) {
 }
 
 /// Reads the key of a stuck message. It stays absent if the read fails or takes longer than `limit`.
-pub(crate) async fn read_key(segment: &Segment, stuck: &mut StuckMessage, limit: Duration) {
-    let Ok(Ok(Some(batch))) = timeout(limit, dead_letters::read(segment, stuck.offset)).await
+pub(crate) async fn read_key(
+    context: &SharedContext,
+    segment: &Segment,
+    stuck: &mut StuckMessage,
+    limit: Duration,
+) {
+    let Ok(Ok(Some(batch))) =
+        timeout(limit, dead_letters::read(context, segment, stuck.offset)).await
     else {
         return;
     };

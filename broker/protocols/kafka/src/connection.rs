@@ -8,7 +8,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, ready},
 };
-use geminga_core::{AcceptedConnection, config::KAFKA};
+use geminga_core::{AcceptedConnection, CoreHandle, config::KAFKA};
 use geminga_kafka_protocol::{
     Code, Kind, RequestHeader,
     messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, ProduceRequest},
@@ -67,7 +67,7 @@ pub(super) async fn serve(
         kafka: Arc::clone(&kafka),
     };
     let both = async {
-        let mut writing = pin!(write(to, waiting, &accepted));
+        let mut writing = pin!(write(to, waiting, &accepted, core));
         let ended = tokio::select! {
             biased;
             ended = &mut writing => return log(ended),
@@ -107,6 +107,7 @@ async fn write(
     mut to: impl AsyncWrite + Unpin,
     mut waiting: mpsc::Receiver<Waiting>,
     accepted: &AcceptedConnection,
+    core: &CoreHandle,
 ) -> io::Result<()> {
     while let Some(Waiting { header, arrived, may_be_given_up, answer, _reservation }) =
         waiting.recv().await
@@ -118,8 +119,12 @@ async fn write(
         };
         let Some(Answer { body, held }) = answer else { continue };
         let mut response = header.answer(body);
-        let _unsent = accepted.charge_unsent(response.remaining());
-        to.write_all_buf(&mut response).await?;
+        let unsent = accepted.charge_unsent(response.remaining());
+        tokio::select! {
+            biased;
+            written = to.write_all_buf(&mut response) => written?,
+            () = unsent.holds_up_conversions(&core.config().limits.parts) => return Err(evicted(core)),
+        }
         to.flush().await?;
         drop(held);
     }
@@ -143,6 +148,14 @@ async fn until_given_up(
         () = accepted.given_up(arrived) => {}
         () = probe => {}
     }
+}
+
+fn evicted(core: &CoreHandle) -> io::Error {
+    tracing::warn!(
+        "consumers wait for the memory of converted batches: closing a connection whose client has stopped reading"
+    );
+    core.metrics().memory.evictions.inc();
+    io::ErrorKind::TimedOut.into()
 }
 
 fn given_up() -> io::Error {

@@ -1,6 +1,6 @@
 //! Kafka's four compression codecs. Sizes that a batch declares are never trusted (S5). Pure.
 
-use std::io::Read;
+use std::io::{self, Read};
 
 use bytes::Bytes;
 use geminga_proto::records::Damaged;
@@ -31,14 +31,46 @@ pub fn inflate_within(codec: u16, packed: Bytes, max: usize) -> Result<Option<By
         1 => read_all(flate2::bufread::MultiGzDecoder::new(&packed[..]), max),
         2 => snappy(&packed, max),
         3 => read_all(lz4_flex::frame::FrameDecoder::new(&packed[..]), max),
-        4 => {
-            let mut decoder =
-                zstd::stream::read::Decoder::with_buffer(&packed[..]).map_err(damaged)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(damaged)?;
-            read_all(decoder, max)
-        }
+        4 => read_all(zstd_decoder(&packed).map_err(damaged)?, max),
         _ => Err(damaged("its compression is unknown")),
     }
+}
+
+/// The bytes that [`inflate`] produces before it ends or fails. They are not kept.
+pub(super) fn measure(codec: u16, packed: &[u8]) -> usize {
+    let bytes = match codec {
+        1 => count_all(flate2::bufread::MultiGzDecoder::new(packed)),
+        2 => snappy_declared(packed),
+        3 => count_all(lz4_flex::frame::FrameDecoder::new(packed)),
+        4 => zstd_decoder(packed).map_or(0, count_all),
+        _ => packed.len(),
+    };
+    bytes.min(INFLATED_BYTES_MAX)
+}
+
+fn zstd_decoder(packed: &[u8]) -> io::Result<impl Read> {
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)?;
+    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+    Ok(decoder)
+}
+
+fn count_all(from: impl Read) -> usize {
+    let mut from = from.take(INFLATED_BYTES_MAX as u64);
+    let _ends_at_damage = io::copy(&mut from, &mut io::sink());
+    INFLATED_BYTES_MAX - from.limit() as usize
+}
+
+/// A block that inflates to another size than it declares is refused.
+fn snappy_declared(packed: &[u8]) -> usize {
+    let declared = |block: &[u8]| snap::raw::decompress_len(block).unwrap_or(0);
+    let Some(framed) = packed.strip_prefix(XERIAL) else { return declared(packed) };
+    let (mut rest, mut bytes) = (framed.get(8..).unwrap_or_default(), 0usize);
+    while let Some((length, after)) = rest.split_first_chunk()
+        && let Some((block, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize)
+    {
+        (rest, bytes) = (after, bytes.saturating_add(declared(block)));
+    }
+    bytes
 }
 
 pub(super) fn too_large() -> Damaged {

@@ -250,6 +250,11 @@ impl<'a> Batch<'a> {
         self.inflate_if_bounded(INFLATED_BYTES_MAX)?.ok_or_else(inflate::too_large)
     }
 
+    /// See [`crate::StoredBatch::decoded_bytes`].
+    pub(crate) fn decoded_bytes(self) -> usize {
+        inflate::measure(self.codec(), &self.0[RECORDS_AT..])
+    }
+
     fn inflate_if_bounded(self, bytes_max: usize) -> Result<Option<Records>, Damaged> {
         let plain = inflate::inflate_within(self.codec(), self.0.slice(RECORDS_AT..), bytes_max)?;
         let first_time_ms = i64::from_be_bytes(self.field(FIRST_TIME_AT));

@@ -37,7 +37,7 @@ pub use self::{
     typed::{Form, Origin, UNREADABLE_VERSION},
     writer::{Entry, ack_set, entries, split_entries, typed_entries},
 };
-use crate::{Chunk, Envelope, damaged};
+use crate::{Chunk, Envelope, damaged, kafka::INFLATED_BYTES_MAX};
 
 /// Clients exceed the announced message size by up to this much, in bytes.
 pub const FRAME_PADDING_BYTES: u64 = 10 * 1024;
@@ -114,6 +114,18 @@ impl<'a> Frame<'a> {
             return Err(damaged("it is a chunk of a larger message"));
         }
         codec::inflate(self.metadata.compression, self.body(), self.metadata.uncompressed_size)
+    }
+
+    /// See [`crate::StoredBatch::decoded_bytes`].
+    #[must_use]
+    pub fn decoded_bytes(self) -> usize {
+        let Metadata { compression, uncompressed_size, chunked_bytes, .. } = self.metadata;
+        match self.chunk().filter(|_| self.is_joinable()) {
+            Some(chunk) if chunk.is_last() => chunked_bytes.max(uncompressed_size) as usize,
+            Some(_) => 0,
+            None if self.is_opaque() || compression == codec::NONE => self.bytes.len(),
+            None => INFLATED_BYTES_MAX.min(uncompressed_size as usize),
+        }
     }
 
     /// The frame with this publish time, if its producer's is later. A seek goes by the time at which the broker stored a message, so it

@@ -9,6 +9,7 @@ mod chunks;
 mod commits;
 mod compaction;
 pub(crate) mod configs;
+mod conversions;
 mod data;
 mod epochs;
 pub(crate) mod front;

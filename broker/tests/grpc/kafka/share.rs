@@ -346,6 +346,26 @@ async fn a_member_gets_the_chunks_of_a_message_as_one_record() {
 }
 
 #[tokio::test]
+async fn a_member_gets_no_converted_message_beyond_the_budget_and_loses_no_attempt_by_that() {
+    let sizes = [conversions::HUGE_BYTES, 1 << 20, 1 << 20];
+    let (cluster, _client) = conversions::with_messages(&sizes, Duration::from_secs(3_600)).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_eq!(wire.configure_share_group(&[EARLIEST]).await, Code::NONE);
+    let mut member = Member::join(cluster.broker(), "m").await;
+    let stalled = conversions::stalled(&cluster).await;
+    assert_eq!(member.fetch(3).await.iter().flat_map(got).count(), 0);
+    drop(stalled);
+    let mut all = Vec::new();
+    while all.len() < sizes.len() {
+        let some = member.some(3).await;
+        assert_eq!(some.len(), 1, "each needs the whole budget");
+        all.extend(some.iter().map(|got| (got.offset, got.value.len(), got.count)));
+    }
+    all.sort_unstable();
+    assert_eq!(all, [(0, sizes[0], 1), (1, sizes[1], 1), (2, sizes[2], 1)]);
+}
+
+#[tokio::test]
 async fn a_member_gets_no_encrypted_message() {
     let (cluster, _client) = chunks::started().await;
     let frames = [crate::pulsar::client::encrypted(), crate::pulsar::client::single("plain")];

@@ -8,6 +8,8 @@
 //! Nobody knows whether a client reads until it has a batch. While memory is short, subscriptions whose last turn did not end in
 //! time therefore have a small queue of their own, and the others do not wait behind them. A tenant that has too much unsent gets one
 //! turn at a time, and a batch that stays unread then keeps its place in that queue until memory is freed.
+//!
+//! The copies that exist only while a large batch is decoded have a budget of their own. Its holders wait for no client.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -27,6 +29,10 @@ use tokio::{
 use super::{ResourcePool, SharePermit, TenantAccount, TenantShares};
 
 const TURN_MAX: Duration = Duration::from_millis(500);
+/// A turn to decode expires after this time, in case its caller is not polled.
+const DECODING_MAX: Duration = Duration::from_secs(10);
+/// The decompressed records, and their converted form.
+const DECODING_COPIES: u64 = 2;
 /// Turns count this many times while memory is short. Reads that are under way when the alarm is raised end above the watermark.
 const SHORT_TIMES: u64 = 4;
 /// A subscription counts as reading for this long after a turn that ended in time.
@@ -54,6 +60,7 @@ pub struct BatchReader<'a> {
 pub struct LargeReads {
     shares: TenantShares,
     all: ByteBudget,
+    decoding: ByteBudget,
     parts: Mutex<BTreeMap<Holder, Arc<Part>>>,
     tasks: Tasks,
 }
@@ -84,7 +91,8 @@ impl AsRef<[u8]> for Attached {
 
 impl LargeReads {
     pub fn new(bytes_max: u64, shares: TenantShares, tasks: Tasks) -> Self {
-        Self { shares, all: ByteBudget::new(bytes_max), parts: Mutex::default(), tasks }
+        let (all, decoding) = (ByteBudget::new(bytes_max), ByteBudget::new(bytes_max));
+        Self { shares, all, decoding, parts: Mutex::default(), tasks }
     }
 
     /// Waits until a batch of this size may be read; a small one needs no turn. Cancel-safe.
@@ -105,6 +113,28 @@ impl LargeReads {
             let ((turn, ended), before) = (oneshot::channel(), read.tenant.unsent_bytes());
             if grant.send(Arc::new(turn)).is_ok() {
                 read.hold(permits, ended, before).await;
+            }
+        });
+        LargeReadTurn(granted.await.ok())
+    }
+
+    /// Waits until a batch of this decoded size may be decompressed or converted; a small one needs no turn, and one beyond the budget
+    /// is decoded alone. The caller must wait for nothing but that work until it drops the turn. Cancel-safe.
+    pub async fn turn_to_decode(&self, decoded_bytes: u64) -> LargeReadTurn {
+        if !is_large(decoded_bytes) {
+            return LargeReadTurn(None);
+        }
+        let budget = self.decoding.clone();
+        let (mut grant, granted) = oneshot::channel::<Arc<oneshot::Sender<()>>>();
+        self.tasks.spawn("large decoding", async move {
+            let _permit = tokio::select! {
+                biased;
+                () = grant.closed() => return,
+                permit = budget.acquire(DECODING_COPIES * decoded_bytes) => permit,
+            };
+            let (turn, ended) = oneshot::channel();
+            if grant.send(Arc::new(turn)).is_ok() {
+                let _ended_or_expired = timeout(DECODING_MAX, ended).await;
             }
         });
         LargeReadTurn(granted.await.ok())
@@ -397,6 +427,19 @@ mod tests {
         assert!(timeout(TURN_MAX / 2, reads.turn(third, BATCH)).await.is_err());
         assert!(began.elapsed() < TURN_MAX);
         assert_eq!(unread.len(), 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_are_decoded_within_the_budget_and_a_larger_one_alone() {
+        let reads = reads_of(4 * BATCH, Tasks::new("test"));
+        let turn = |bytes| timeout(TURN_MAX, reads.turn_to_decode(bytes));
+        let two = [turn(BATCH).await, turn(BATCH).await];
+        assert!(two.iter().all(Result::is_ok));
+        assert!(turn(BATCH).await.is_err() && turn(100 * BATCH).await.is_err());
+        drop(two);
+        let alone = turn(100 * BATCH).await;
+        assert!(alone.is_ok() && turn(BATCH).await.is_err());
+        assert!(reads.turn_to_decode(1_000).now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]

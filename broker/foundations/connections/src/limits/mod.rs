@@ -2,12 +2,13 @@
 //!
 //! - `segment`: the limits of one segment, as the policy keeper sets them; `rates`: throttles producers and consumers;
 //! - `producers`: how many producers a segment has; `totals`: what each tenant uses in the whole cluster;
-//! - `large_reads`: how many large batches the whole broker reads at once;
+//! - `large_reads`: how many large batches the whole broker reads, and decodes, at once; `conversions`: the converted batches that wait for clients;
 //! - `remote_waits`: how many of its requests wait at other brokers;
 //! - `shares`: divides the broker among tenants; `requests`: the memory of the requests that it reads.
 //!
 //! A stream over its rate waits and is not refused.
 
+mod conversions;
 mod large_reads;
 mod producers;
 mod rates;
@@ -18,6 +19,7 @@ mod shares;
 mod totals;
 
 pub use self::{
+    conversions::{ConversionCharge, ConversionMemory},
     large_reads::{BatchReader, LargeReadTurn, LargeReads, is_large},
     producers::{ProducerSlot, ProducerSlots},
     rates::{

@@ -82,6 +82,8 @@ pub enum ResourcePool {
     RelayedPeekBytes,
     /// The answers of peeks and pulls while they are converted.
     AnswerBytes,
+    /// Large batches that were converted for Kafka consumers, until they are written.
+    ConvertedBytes,
     Calls,
     Changes,
     Lookups,
@@ -255,6 +257,7 @@ impl TenantShares {
                 limits.dispatch_bytes_max / 4 * 3,
                 limits.dispatch_bytes_max / 4 * 3,
                 limits.dispatch_bytes_max / 2,
+                limits.dispatch_bytes_max,
                 CALLS_MAX,
                 CHANGES_MAX,
                 LOOKUPS_MAX,
@@ -515,6 +518,17 @@ impl TenantAccount {
 impl SharePermit {
     pub fn tenant(&self) -> &TenantAccount {
         &self.of
+    }
+
+    pub(super) fn amount(&self) -> u64 {
+        self.amount
+    }
+
+    /// Releases all but this amount.
+    pub(super) fn shrink_to(&mut self, amount: u64) {
+        let excess = self.amount.saturating_sub(amount);
+        self.amount -= excess;
+        drop(Self { of: self.of.clone(), pool: self.pool, amount: excess });
     }
 }
 

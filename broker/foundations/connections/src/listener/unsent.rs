@@ -6,7 +6,7 @@ use geminga_base::config::MemoryParts;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::limits::{ByteCharge, ResourcePool, TenantAccount, TenantShares};
+use crate::limits::{ByteCharge, ResourcePool, TenantAccount, TenantShares, is_large};
 
 /// A client that reads less than this, or less than a sixteenth of what waits, has stalled. Its other streams may go on.
 const PROGRESS_BYTES: u64 = 64 << 10;
@@ -28,6 +28,7 @@ struct State {
     charge: ByteCharge,
     /// The bytes to write before the connection counts as reading. Zero once nothing is charged.
     owed_bytes: u64,
+    written_bytes: u64,
     /// It carries the streams of many clients, so it is neither held back nor closed for some of them.
     is_of_broker: bool,
 }
@@ -47,6 +48,22 @@ impl UnsentBytes {
 
     pub(super) fn is_client_behind(&self) -> bool {
         self.account.as_ref().is_some_and(|account| account.is_client_behind())
+    }
+
+    /// Resolves when the client has stalled at a large answer, while readers of its tenant wait for the memory of converted batches.
+    /// The caller closes the connection, which frees its part of that memory.
+    pub async fn holds_up_conversions(&self, parts: &MemoryParts) {
+        let Some(account) = self.account.as_ref().filter(|_| is_large(self.bytes)) else {
+            return std::future::pending().await;
+        };
+        loop {
+            let before = account.0.lock().written_bytes;
+            sleep(parts.stall_max).await;
+            let has_stalled = account.0.lock().written_bytes < before + PROGRESS_BYTES;
+            if has_stalled && account.tenant().awaits_conversions() {
+                return;
+            }
+        }
     }
 
     pub fn resize(&mut self, bytes: usize) {
@@ -97,8 +114,9 @@ impl UnsentAccount {
     }
 
     pub(super) fn note_written(&self, bytes: usize) {
-        let owed = &mut self.0.lock().owed_bytes;
-        *owed = owed.saturating_sub(bytes as u64);
+        let state = &mut *self.0.lock();
+        state.owed_bytes = state.owed_bytes.saturating_sub(bytes as u64);
+        state.written_bytes += bytes as u64;
     }
 
     /// Resolves when the client has stalled while its tenant has too much unsent. Returns that tenant.
@@ -145,6 +163,27 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::limits::ConversionMemory;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_holds_up_conversions_only_without_progress_and_while_others_wait() {
+        let limits = BrokerLimits::default();
+        let (parts, account) = (&limits.parts, Arc::<UnsentAccount>::default());
+        let shares = TenantShares::new(&limits, &BrokerMetrics::default());
+        account.count_for_named("acme", &shares);
+        let (memory, long) = (ConversionMemory::of(&shares, "acme"), 3 * parts.stall_max);
+        let _held = memory.charge(limits.dispatch_bytes_max).await;
+        let unsent = UnsentBytes::new(Some(Arc::clone(&account))).another(1 << 20);
+        let mut holds_up = pin!(unsent.holds_up_conversions(parts));
+        assert!(timeout(long, &mut holds_up).await.is_err());
+        let mut waiting = pin!(memory.charge(1 << 20));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        for _ in 0..10 {
+            account.note_written(PROGRESS_BYTES as usize);
+            assert!(timeout(parts.stall_max / 2, &mut holds_up).await.is_err());
+        }
+        assert!(timeout(long, holds_up).await.is_ok());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_has_stalled_only_during_the_alarm_beyond_its_share_and_without_progress() {

@@ -74,6 +74,8 @@ impl Subscriptions {
             ..PullRequest::default()
         };
         self.core.check(&session.connection, &request)?;
+        let tenant = topic.name.namespace().tenant().as_str();
+        session.connection.unsent().count_for_named(tenant, &self.core.shares);
         let budget = &self.core.dispatch_bytes;
         let call = PullForKafka {
             name: subscription.name.to_string(),

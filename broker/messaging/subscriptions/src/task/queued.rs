@@ -294,7 +294,7 @@ impl Marks {
 
     /// The bytes that [`Self::apply`] goes through.
     pub(super) fn work(&self, stored: &StoredBatch) -> usize {
-        if self.is_empty() { 0 } else { stored.header.uncompressed_size as usize }
+        if self.is_empty() { 0 } else { stored.decoded_bytes() }
     }
 
     fn is_empty(&self) -> bool {

@@ -9,7 +9,7 @@ use geminga_base::{errors::Refusal, storage_errors};
 use geminga_connections::limits::{ALARM_TICK, is_large};
 use geminga_dispatcher::{DispatchBatch, DispatchKind, ReadPurpose};
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
-use geminga_proto::{ids::Offset, reason::Reason, v1::PayloadFormat};
+use geminga_proto::{ids::Offset, reason::Reason};
 use geminga_publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
 use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::{
@@ -22,7 +22,10 @@ use super::{
     queued::{Queued, queued},
     withheld::Withholding,
 };
-use crate::{read_budget, view};
+use crate::{
+    conversion::{NativeConversion, ReadTurn, read_unconverted},
+    read_budget, view,
+};
 
 /// Connections that one read waits for; the first one is enough.
 const DRAINED_MAX: usize = 16;
@@ -80,8 +83,14 @@ impl DispatcherTask {
                 shared.core.config.limits.read_ahead_bytes_max,
             );
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
-            let read = Box::pin(read_runs(ledger, format, from, &runs, bytes_max));
-            let Ok(Ok(batches)) = timeout_at(deadline, read).await else { return };
+            let read = Box::pin(async {
+                let stored = read_runs(ledger, from, &runs, bytes_max).await?;
+                let (context, from) = (&shared.core, Offset(from));
+                NativeConversion { context, ledger, format, from, bytes_max }
+                    .run(stored, None)
+                    .await
+            });
+            let Ok(Ok((batches, _))) = timeout_at(deadline, read).await else { return };
             for stored in batches {
                 unread.remove(stored.base_offset.0, stored.end().0);
                 self.dispatcher.on_inherited(&queued(
@@ -181,33 +190,35 @@ impl DispatcherTask {
                 yield_now().await;
             }
             let reader = read_budget::reader_of(&segment, Some(id));
-            let turn = shared.core.large_reads.turn(reader, batch_bytes).await;
+            let mut turn = ReadTurn::take(&shared.core, reader, batch_bytes).await;
             let budget = &shared.core.dispatch_bytes;
             let mut held = read_budget::share(budget, bytes_max);
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
             let rules = Withholding { recalls: ledger.recalls(), start };
             let (start, limit) = (Offset(from), (bytes_max, messages_max as usize));
-            // Chunks are read as they are stored first, because the dispatcher needs to know them.
-            let with_chunks = PayloadFormat::Pulsar;
             let read = match needed {
                 _ if is_in_view => {
-                    Box::pin(view::read(&ledger, with_chunks, start, since, limit.0, limit.1)).await
+                    Box::pin(view::read(&ledger, start, since, limit.0, limit.1)).await
                 }
-                Some(runs) => read_runs(&ledger, with_chunks, from, &runs, bytes_max).await,
-                None => ledger.read_past_open_for(with_chunks, start, limit.0, limit.1).await,
+                Some(runs) => read_runs(&ledger, from, &runs, bytes_max).await,
+                None => read_unconverted(&ledger, start, limit.0, limit.1).await,
             };
+            // The dispatcher needs to know the chunks that a conversion joins.
             let mut chunks = BTreeMap::new();
             let read = match read {
-                Ok(batches) if format != with_chunks => {
+                Ok(batches) => {
                     let chunk = |one: &StoredBatch| Some((one.base_offset, one.chunk()?));
-                    chunks.extend(batches.iter().filter_map(chunk));
-                    let converted = ledger.convert(batches, format, start, bytes_max).await;
-                    converted.map(|(batches, _)| batches)
+                    let converted = batches.iter().filter(|one| one.needs_conversion(format));
+                    chunks.extend(converted.filter_map(chunk));
+                    let (context, ledger) = (&shared.core, &ledger);
+                    let conversion =
+                        NativeConversion { context, ledger, format, from: start, bytes_max };
+                    conversion.run(batches, Some(&mut turn)).await.map(|(batches, _)| batches)
                 }
-                read => read,
+                failed => failed,
             };
             let counted = |mut stored: StoredBatch| {
-                turn.attach(&mut stored.payload);
+                turn.attach(&mut stored);
                 let chunk = chunks.get(&stored.base_offset).copied();
                 let part = held.as_mut().map(|held| split(held, &stored, budget));
                 let batch = queued(Arc::new(stored), id, stable, part).stored_as(chunk);
@@ -224,6 +235,7 @@ impl DispatcherTask {
                     .map(|all| all.into_iter().map(|batch| marks.apply(batch)).collect::<Vec<_>>())
             };
             let result = if work > INFLATE_INLINE_BYTES_MAX {
+                let _decoding = shared.core.large_reads.turn_to_decode(work as u64).await;
                 inflate_elsewhere(mark).await
             } else {
                 mark()
@@ -308,7 +320,6 @@ impl DispatcherTask {
 /// The batch at `from`, and those that hold the runs, as far as they fit. Batches between the runs are not read.
 async fn read_runs(
     ledger: &ManagedLedger,
-    format: PayloadFormat,
     from: u64,
     runs: &[(u64, u64)],
     bytes_max: usize,
@@ -316,7 +327,7 @@ async fn read_runs(
     let until =
         runs.iter().fold(from + 1, |end, run| if run.0 <= end { end.max(run.1) } else { end });
     let mut batches =
-        ledger.read_past_open_for(format, Offset(from), bytes_max, (until - from) as usize).await?;
+        read_unconverted(ledger, Offset(from), bytes_max, (until - from) as usize).await?;
     let Some(last) = batches.last().filter(|last| last.end().0 >= until) else {
         return Ok(batches);
     };
@@ -336,8 +347,8 @@ async fn read_runs(
         let expected = ((end - start).div_ceil(count) as usize).saturating_mul(bytes);
         let allowed = Some(unplanned).filter(|unplanned| *unplanned >= bytes)?;
         unplanned = unplanned.saturating_sub(expected);
-        Some(ledger.read_past_open_for(
-            format,
+        Some(read_unconverted(
+            ledger,
             Offset(start),
             allowed.min(expected * 2),
             (end - start) as usize,

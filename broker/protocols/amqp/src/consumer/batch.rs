@@ -7,6 +7,7 @@ use geminga_proto::{
     records::{Damaged, Records},
     v1::{Codec, Delivery, OffsetRange, PayloadFormat, Record},
 };
+use geminga_subscriptions::conversion::why_unconverted;
 
 pub(super) struct Batch {
     delivery: Delivery,
@@ -67,10 +68,11 @@ impl Batch {
 
 /// The core converts every batch that it can read to the native format.
 fn open(delivery: &Delivery) -> Result<Records, Damaged> {
-    let codec = Codec::try_from(delivery.codec).ok();
-    let Some(codec) = codec.filter(|_| delivery.format == i32::from(PayloadFormat::Native)) else {
-        return Err(Damaged("the batch is encrypted, or is not valid".to_owned()));
-    };
+    if delivery.format != i32::from(PayloadFormat::Native) {
+        return Err(why_unconverted(delivery));
+    }
+    let codec = Codec::try_from(delivery.codec)
+        .map_err(|_| Damaged(format!("the payload's codec {} is unknown", delivery.codec)))?;
     Records::open(codec, delivery.uncompressed_size, delivery.count, delivery.payload.clone())
 }
 

@@ -1,6 +1,7 @@
 //! Stored batches in Kafka's format.
 
-use geminga_groups::ClientBatchFormat;
+use bytes::Bytes;
+use geminga_groups::{ClientBatchFormat, ReadBatch};
 use geminga_proto::{records::Damaged, v1::PayloadFormat};
 use geminga_records::{
     StoredBatch,
@@ -23,6 +24,10 @@ impl ClientBatchFormat for KafkaFormat<'_> {
         as_kafka(stored)
     }
 
+    fn bytes_to_convert(&self, stored: &StoredBatch) -> Option<usize> {
+        stored.bytes_to_convert_to_kafka()
+    }
+
     fn aborted(&self) -> Option<Served> {
         self.has_markers.then(abort_marker)
     }
@@ -30,4 +35,13 @@ impl ClientBatchFormat for KafkaFormat<'_> {
     fn size(&self, batch: &Served) -> (u32, usize) {
         (batch.messages(), batch.bytes())
     }
+}
+
+/// The pieces of a batch in an answer. They keep its charge until they are written.
+pub(super) fn pieces(read: ReadBatch<Served>) -> [Bytes; 2] {
+    let [head, mut rest] = read.batch.at(read.base);
+    if let Some(charge) = read.charge {
+        charge.attach(&mut rest);
+    }
+    [head, rest]
 }

@@ -4,16 +4,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use geminga_groups::{Isolation, ReadBatch, ReadableSegment};
+use geminga_groups::{Isolation, ReadBatch, ReadOutcome, ReadableSegment};
 use geminga_kafka_protocol::{Code, messages::FetchedPartition};
 use geminga_proto::ids::Offset;
 use geminga_publish::OmittedRun;
 use geminga_records::kafka::{Served, abort_marker, skip};
 use geminga_runtime::budget::Permit;
+use geminga_subscriptions::conversion::ConversionCharge;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, format::KafkaFormat, isolation, late,
+    Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX,
+    format::{KafkaFormat, pieces},
+    isolation, late,
 };
 use crate::failure::Failure;
 
@@ -25,6 +28,13 @@ const HIDES_MARKERS_SINCE: i16 = 11;
 const KAFKA_GO: &str = "kafka-go";
 /// Fewer bytes are not worth a follower's read from a bookie.
 const OMITTED_BYTES_MIN: usize = 512;
+
+/// The wait for the memory of a converted batch. An answer waits only while it is empty, so it holds no such memory then, and once.
+enum ChargeWait {
+    Allowed,
+    /// With the partition that has waited, and the charge that it got.
+    Over(usize, Option<ConversionCharge>),
+}
 
 /// A partition that is read.
 pub(super) struct LocalPart<'a> {
@@ -96,7 +106,10 @@ impl Fetch<'_> {
     pub(super) async fn read_here(&mut self, mut due: Vec<usize>) {
         due.sort_unstable_by_key(|n| self.local[*n].turn);
         let bytes_max = self.bytes_max().div_ceil(1 + self.owner_count());
-        self.read(&due, bytes_max).await;
+        let mut wait = ChargeWait::Allowed;
+        while let Some((n, bytes)) = self.read(&due, bytes_max, wait).await {
+            wait = ChargeWait::Over(n, Box::pin(self.local[n].reader.await_charge(bytes)).await);
+        }
         for n in due {
             let LocalPart { key, reader, next, answer, .. } = &mut self.local[n];
             // In this order, so that none is above the next.
@@ -151,8 +164,14 @@ impl Fetch<'_> {
         }
     }
 
-    /// Reads what there is, in this order, until the answer has `bytes_max`.
-    async fn read(&mut self, due: &[usize], bytes_max: usize) {
+    /// Reads what there is, in this order, until the answer has `bytes_max`. It ends early at a partition that may wait for a charge, and
+    /// returns that with the bytes.
+    async fn read(
+        &mut self,
+        due: &[usize],
+        bytes_max: usize,
+        mut wait: ChargeWait,
+    ) -> Option<(usize, u64)> {
         let has_markers =
             self.header.version >= HIDES_MARKERS_SINCE || !self.header.client_id.contains(KAFKA_GO);
         let format = KafkaFormat { metrics: &self.client.kafka.metrics, has_markers };
@@ -182,12 +201,28 @@ impl Fetch<'_> {
                 capacity = capacity.saturating_sub(reserved);
             }
             let reads = wave.iter().map(|(n, bytes, _)| {
-                timeout(READ_MAX, self.local[*n].reader.read(&format, self.local[*n].next, *bytes))
+                let awaited = match &mut wait {
+                    ChargeWait::Over(waiter, charge) if *waiter == *n => charge.take(),
+                    _ => None,
+                };
+                let part = &self.local[*n];
+                timeout(READ_MAX, part.reader.read(&format, part.next, *bytes, awaited))
             });
             let reads = join_all(reads.collect::<Vec<_>>()).await;
             for ((n, _, held), read) in wave.into_iter().zip(reads) {
                 match read.map_or_else(|_| Err(late()), |read| read.map_err(Failure::from)) {
-                    Ok(read) => self.take(n, read, held, bytes_max),
+                    Ok(ReadOutcome::Batches(batches, next)) => {
+                        self.take(n, (batches, next), held, bytes_max)
+                    }
+                    Ok(ReadOutcome::NeedsCharge(bytes))
+                        if self.bytes == 0 && matches!(wait, ChargeWait::Allowed) =>
+                    {
+                        return Some((n, bytes));
+                    }
+                    // A partition without records is first in the next answer.
+                    Ok(ReadOutcome::NeedsCharge(_)) => {
+                        (self.local[n].bytes_left, self.is_due) = (0, true)
+                    }
                     Err(failure) => self.fail_here(n, failure),
                 }
             }
@@ -196,6 +231,7 @@ impl Fetch<'_> {
         let is_gap =
             |part: &LocalPart<'_>| part.from < part.next && part.answer.records.0.is_empty();
         self.is_due |= self.bytes >= bytes_max || (!has_markers && self.local.iter().any(is_gap));
+        None
     }
 
     /// The first batch of an answer is returned whatever its size, and the first of a partition if the answer has space for it. So
@@ -210,8 +246,9 @@ impl Fetch<'_> {
         let (before, part) = (self.bytes, &mut self.local[n]);
         let records = &mut part.answer.records.0;
         let (mut messages, mut is_all) = (0, true);
-        for ReadBatch { base, end, batch: served, is_stored } in batches {
-            let bytes = served.bytes();
+        for read in batches {
+            let ReadBatch { base, end, is_stored, .. } = read;
+            let bytes = read.batch.bytes();
             if self.bytes > 0
                 && (self.bytes + bytes > bytes_max
                     || (bytes > part.bytes_left && !records.is_empty()))
@@ -221,9 +258,11 @@ impl Fetch<'_> {
             }
             (self.bytes, part.bytes_left, part.next) =
                 (self.bytes + bytes, part.bytes_left.saturating_sub(bytes), end.0);
-            messages += u64::from(served.messages());
+            messages += u64::from(read.batch.messages());
+            // Others may wait for its charge.
+            self.is_due |= read.charge.is_some();
             let first = records.len();
-            records.extend(served.at(base));
+            records.extend(pieces(read));
             if self.omits && is_stored {
                 match part.runs.last_mut().filter(|(offsets, _)| offsets.end == base) {
                     Some((offsets, pieces)) => (offsets.end, pieces.end) = (end, records.len()),

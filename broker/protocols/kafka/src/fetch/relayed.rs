@@ -19,7 +19,9 @@ use geminga_runtime::budget::Permit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, READ_UNCOMMITTED, format::KafkaFormat, late,
+    Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, READ_UNCOMMITTED,
+    format::{KafkaFormat, pieces},
+    late,
 };
 use crate::{client::Client, failure::Failure, in_turns, relay};
 
@@ -234,9 +236,10 @@ async fn fill(
         let (before, run) = before.zip(omitted.run.as_ref()).ok_or_else(late)?;
         taken += before;
         records.push(sent.split_to(before));
-        for read in client.kafka.services.groups.read_run(&format, run).await? {
+        let caller = (&client.session, &client.namespace);
+        for read in client.kafka.services.groups.read_run(caller, &format, run).await? {
             messages += u64::from(read.batch.messages());
-            records.extend(read.batch.at(read.base));
+            records.extend(pieces(read));
         }
         metrics.follower_bytes.inc_by(omitted.bytes);
     }

@@ -174,6 +174,12 @@ impl TenantAccount {
         self.holder.as_ref().map_or(Duration::ZERO, |holder| 2 * holder.common.parts.stall_max)
     }
 
+    /// Whether its readers wait for the memory of converted batches.
+    pub(crate) fn awaits_conversions(&self) -> bool {
+        let at = ResourcePool::ConvertedBytes as usize;
+        self.holder.as_ref().is_some_and(|holder| holder.waiters[at].load(SeqCst) > 0)
+    }
+
     pub(crate) fn unsent_bytes(&self) -> u64 {
         self.holder.as_ref().map_or(0, |holder| holder.held_of(Part::Deliveries))
     }
