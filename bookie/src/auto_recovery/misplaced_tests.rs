@@ -81,7 +81,7 @@ fn only_bookies_that_share_a_write_set_and_come_to_share_a_node_cost_a_scan() {
 }
 
 #[test]
-fn ledgers_beyond_the_capacity_are_counted_and_scanned_for_once_there_is_room() {
+fn ledgers_beyond_the_capacity_are_counted_and_scanned_for_once_capacity_is_free() {
     let mut misplaced = Misplaced::new(nodes(&[1, 1, 2, 3]), 2);
     (1..=5).for_each(|id| misplaced.on_found(&closed(id, &[1, 2, 3])));
     misplaced.on_changed(&closed(5, &[1, 2, 3]));
