@@ -463,6 +463,11 @@ pub fn bookie_set(
         "terminationGracePeriodSeconds": BOOKIE_GRACE_S,
         "topologySpreadConstraints": spread(&selector),
     });
+    let mut template = Overrides::of_pool(spec, pool).apply(template(&labels, pod));
+    // Not part of the hash, so that no bookie is replaced for it. Images before 0.5.0 ignore it, and an upgrade replaces their pods.
+    if let Some(env) = template["spec"]["containers"][0]["env"].as_array_mut() {
+        env.push(field("GEMINGA_BOOKIE_NODE", "spec.nodeName"));
+    }
     Manifest::new(json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet",
         "metadata": owner.metadata(&set_name(&owner.name), &labels),
@@ -473,7 +478,7 @@ pub fn bookie_set(
             "podManagementPolicy": "Parallel",
             "updateStrategy": {"type": "OnDelete"},
             "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
-            "template": Overrides::of_pool(spec, pool).apply(template(&labels, pod)),
+            "template": template,
             "volumeClaimTemplates": claims,
         },
     }))

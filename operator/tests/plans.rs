@@ -5,7 +5,15 @@ use std::{collections::BTreeMap, fs};
 
 use geminga_operator::{
     access_rule::{Rule, Ruling},
-    controllers::{access, cluster, marks::Marks, pool, resource, schema},
+    controllers::{
+        access,
+        cluster::{
+            self,
+            members::{Member, MembersSeen},
+        },
+        marks::Marks,
+        pool, resource, schema,
+    },
     crd::{
         BookiePoolSpec, BookiePoolStatus, ConditionStatus, GemingaClusterSpec,
         GemingaClusterStatus, Grant, Principal, ResourceStatus, Schema, StatusReport, Subscription,
@@ -72,6 +80,8 @@ struct World {
     drift: BTreeMap<String, Value>,
     /// More live objects of a cluster, by `Kind/name`.
     objects: BTreeMap<String, Value>,
+    /// More brokers and bookies than those of the live workloads.
+    members: MembersSeen,
     brokers: Option<Value>,
     pools: Value,
     own_policies: BTreeMap<String, u64>,
@@ -93,6 +103,9 @@ struct Expect {
     /// Parts of the applied objects, as JSON text.
     #[serde(default)]
     applied: Vec<String>,
+    /// Text that no applied object has.
+    #[serde(default)]
+    not_applied: Vec<String>,
     /// A part of the status.
     #[serde(default = "empty")]
     status: Value,
@@ -179,7 +192,7 @@ impl World {
         for pod in (0..running).map(name) {
             let made = json!({
                 "name": pod, "uid": format!("uid-{pod}"), "template": old,
-                "image": old_cluster.image, "ready": true,
+                "image": old_cluster.image, "ready": true, "etcd": old_cluster.etcd.endpoints,
             });
             pods.insert(pod.clone(), made);
             let size = &old_spec.storage.size;
@@ -203,7 +216,12 @@ impl World {
             Some(over) => patched(answers, &json!({"answers": over})),
             None => answers,
         };
+        let mut members = self.members.clone();
+        members
+            .all
+            .extend(Member::of_workload("StatefulSet", set(&old_cluster, &old_spec).object()));
         pool::plan::Observed {
+            members,
             cluster: exists.then_some(now),
             set: self.running.map(|replicas| pool::plan::SetSeen {
                 replicas,
@@ -240,6 +258,9 @@ impl World {
             let base = json!({"image": old.image, "replicas": n, "ready": n, "updated": n, "settled": true});
             read(patched(base, over))
         });
+        let mut members = self.members.clone();
+        let deployment = objects.get("Deployment/demo-broker");
+        members.all.extend(deployment.and_then(|live| Member::of_workload("Deployment", live)));
         let bookies = json!([{"id": "a", "registered": true}, {"id": "b", "registered": true}]);
         let answers = json!({"answers": {"id": "c1", "bookies": bookies}});
         let server = match &self.server {
@@ -248,6 +269,7 @@ impl World {
             None => answers,
         };
         cluster::plan::Observed {
+            members,
             zones: Vec::new(),
             brokers,
             objects,
@@ -388,6 +410,7 @@ fn check(file: &str, case: &Case) -> Result<(), String> {
             == (expect.ready.as_str(), expect.also.as_str(), expect.reason.as_str())
         && report.message.contains(&expect.message)
         && expect.applied.iter().all(|part| status[APPLIED].to_string().contains(part))
+        && !expect.not_applied.iter().any(|part| status[APPLIED].to_string().contains(part))
         && holds(&status, &expect.status);
     if same {
         return Ok(());

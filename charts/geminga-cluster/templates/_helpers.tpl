@@ -53,15 +53,10 @@ app.kubernetes.io/component: etcd
 {{- end -}}
 {{- end }}
 
-{{/* The client ports of the bundled etcd by their schemes, as YAML. It has both while members move to TLS. */}}
+{{/* The client ports of the bundled etcd by their schemes, as YAML. It listens on both only while members move to or from TLS. */}}
 {{- define "cluster.etcd.ports" -}}
-{{- $internal := get (include "cluster.tls" . | fromYaml) "internal" }}
-{{- if ne $internal "require" }}
 http: {name: client, number: 2379}
-{{- end }}
-{{- if $internal }}
 https: {name: client-tls, number: 2378}
-{{- end }}
 {{- end }}
 
 {{/* The restricted Pod Security level, of a pod and of its container. */}}

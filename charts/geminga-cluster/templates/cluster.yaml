@@ -44,6 +44,12 @@ spec:
   {{- with include "cluster.auth" . }}
   auth: {{- nindent 4 . }}
   {{- end }}
+  {{- if .Values.stopped }}
+  stopped: true
+  {{- end }}
+  {{- with .Values.clientNamespaces }}
+  clientNamespaces: {{- toYaml . | nindent 4 }}
+  {{- end }}
   {{- $brokers := include "cluster.brokerValues" . | fromYaml }}
   brokers: {{- include "cluster.role" (dict "root" . "kind" "GemingaCluster" "name" $name "preset" $preset.brokers "values" $brokers) | nindent 4 }}
   {{- if include "cluster.ownOpenServices" . }}

@@ -2,9 +2,12 @@
 {{- $etcd := .Values.etcd.bundled }}
 {{- $name := printf "%s-etcd" (include "cluster.name" .) }}
 {{- $ports := include "cluster.etcd.ports" . | fromYaml }}
+{{- $internal := get (include "cluster.tls" . | fromYaml) "internal" }}
 {{- $urls := list }}
 {{- range $scheme, $port := $ports }}
+{{- if ne $internal (eq $scheme "http" | ternary "require" "") }}
 {{- $urls = append $urls (printf "%s://0.0.0.0:%v" $scheme $port.number) }}
+{{- end }}
 {{- end }}
 metadata:
   labels: {{- include "cluster.etcd.selector" . | nindent 4 }}
@@ -21,18 +24,24 @@ spec:
       image: {{ printf "%s:%s" $etcd.image.repository $etcd.image.tag | quote }}
       imagePullPolicy: {{ $etcd.image.pullPolicy }}
       command: [etcd]
+      env:
+        # While pods still use the other port, the operator adds its URL in this annotation.
+        - name: ALSO_LISTEN
+          valueFrom:
+            fieldRef: {apiVersion: v1, fieldPath: "metadata.annotations['geminga.io/also-listen']"}
       args:
         - --name={{ $name }}
         - --data-dir=/data/etcd
-        - --listen-client-urls={{ join "," $urls }}
+        - --listen-client-urls={{ join "," $urls }}$(ALSO_LISTEN)
         - --advertise-client-urls={{ include "cluster.etcd.endpoints" . | trimPrefix "- " }}
-        {{- if $ports.https }}
+        # These files are read only for an https URL.
         - --cert-file=/etc/geminga/tls/tls.crt
         - --key-file=/etc/geminga/tls/tls.key
         - --trusted-ca-file=/etc/geminga/tls/ca.crt
         - --client-cert-auth
         # Brokers and bookies show this same certificate. The CA may have issued others.
         - --client-cert-allowed-hostname={{ $name }}.{{ .Release.Namespace }}.svc
+        {{- if $internal }}
         - --enable-grpc-gateway=false
         {{- end }}
         # There are no other members.
@@ -67,12 +76,10 @@ spec:
       securityContext: {{- include "cluster.containerSecurity" . | nindent 8 }}
       volumeMounts:
         - {name: data, mountPath: /data}
-  {{- if $ports.https }}
         - {name: tls, mountPath: /etc/geminga/tls, readOnly: true}
   volumes:
     - name: tls
-      secret: {secretName: {{ $name }}-tls, defaultMode: 288} # 0440
-  {{- end }}
+      secret: {secretName: {{ $name }}-tls, defaultMode: 288{{ if not $internal }}, optional: true{{ end }}} # 0440
 {{- end }}
 
 {{- if .Values.etcd.bundled.enabled }}

@@ -33,6 +33,7 @@ data:
   resource.customizations.health.geminga.io_Schema: *health
   resource.customizations.health.geminga.io_Grant: *health
   resource.customizations.health.geminga.io_Principal: *health
+  resource.customizations.health.geminga.io_GemingaAccess: *health
   resource.customizations.health.geminga.io_AmqpPolicy: *health
   resource.customizations.health.geminga.io_AmqpExchange: *health
   resource.customizations.health.geminga.io_AmqpQueue: *health

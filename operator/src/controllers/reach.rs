@@ -23,21 +23,29 @@ impl Context {
         cluster: &GemingaCluster,
     ) -> Result<Arc<dyn Server>, ServerError> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        if cluster.spec.stopped {
+            return Err(ServerError::Unreachable(format!("cluster {name} is stopped")));
+        }
         let mut way = Way::to(&(self.address)(&namespace, &name));
-        if let Some(tls) = &cluster.spec.tls {
+        // While a change is staged, the status says what the brokers have.
+        let staged = cluster.status.as_ref().and_then(|status| status.security.as_ref());
+        if let Some(tls) =
+            staged.and_then(|staged| staged.tls.as_ref()).or(cluster.spec.tls.as_ref())
+        {
             // Asked for before it is needed: so no bookie is replaced by one that waits for its certificate.
             let ca = self.ca(&namespace, &tls.ca_config_map).await?;
             let throughout = cluster.status.as_ref().is_some_and(|status| status.tls_throughout);
-            if throughout || tls.clients == TlsMode::Require {
+            if throughout || (staged.is_none() && tls.clients == TlsMode::Require) {
                 way.addresses = way.addresses.replace("http://", "https://");
                 (way.ca, way.server_name) = (Some(ca), Some(broker_host(&namespace, &name)));
             }
         }
-        way.account = cluster.spec.auth.as_ref().map(|auth| Account {
-            namespace,
-            name: CLUSTER_ACCOUNT.into(),
-            audience: auth.audience.clone(),
-        });
+        let audience = match staged.filter(|staged| !staged.audiences.is_empty()) {
+            Some(staged) => Some(staged.audiences.join(",")),
+            None => cluster.spec.auth.as_ref().map(|auth| auth.audience.clone()),
+        };
+        way.account =
+            audience.map(|audience| Account { namespace, name: CLUSTER_ACCOUNT.into(), audience });
         self.servers.connect(&way).await
     }
 

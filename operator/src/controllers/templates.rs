@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::{
     crd::RESTART,
     manifest::{Manifest, TEMPLATE, hash},
+    workloads::template_hash,
 };
 
 /// A changed copy, with a new hash.
@@ -21,6 +22,24 @@ pub(super) fn append(workload: &mut Value, container: &str, list: &str, item: Va
     if let Some(list) = found.and_then(|found| found[list].as_array_mut()) {
         list.push(item);
     }
+}
+
+/// Keeps the brokers that a roll is about to delete from counting when the new ones are spread. This is not part of the template's
+/// hash, and a `live` Deployment gets it only with a change that replaces its pods anyway. Bookies are replaced in place, so all of
+/// them must count.
+pub(super) fn evenly_rolled(brokers: Manifest, live: &Value) -> Manifest {
+    const CONSTRAINTS: &str = "/spec/template/spec/topologySpreadConstraints";
+    let stays =
+        live["spec"]["template"]["metadata"]["annotations"][TEMPLATE] == template_hash(&brokers);
+    if stays && live.pointer(&format!("{CONSTRAINTS}/0/matchLabelKeys")).is_none() {
+        return brokers;
+    }
+    edited(&brokers, |object| {
+        let constraints = object.pointer_mut(CONSTRAINTS).and_then(Value::as_array_mut);
+        for constraint in constraints.into_iter().flatten() {
+            constraint["matchLabelKeys"] = json!(["pod-template-hash"]);
+        }
+    })
 }
 
 /// Puts the value of `geminga.io/restart` into the pod template and its hash. Without a value nothing changes.

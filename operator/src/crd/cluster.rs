@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AuthSpec, Condition, DeletedPool, Fields, ListenerSpec, ListenersSpec, MaintenanceSpec,
-    PolicySpec, PullPolicy, Resources, TlsSpec, UpgradeStatus,
+    PolicySpec, PullPolicy, Resources, SecurityStatus, TlsSpec, UpgradeStatus,
 };
 
 /// A cluster: brokers under a Deployment; its bookies are BookiePools that name it.
@@ -31,6 +31,7 @@ use super::{
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.brokers.ready", description = "Ready brokers"),
     printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.bookies", description = "Registered bookies"),
     printcolumn(name = "Image", type_ = "string", json_path = ".spec.image", priority = 1),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name has at most 40 characters")
 )]
 #[serde(rename_all = "camelCase")]
@@ -346,6 +347,9 @@ pub struct GemingaClusterStatus {
     /// Every broker has its certificate: clients can use https.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls_throughout: bool,
+    /// The TLS and authentication that pods get now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
     /// The cluster-level policies that this object has set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]

@@ -89,6 +89,8 @@ pub enum Reason {
     SegmentsUnavailable,
     /// Replicas share a node, because too few nodes have a bookie.
     SharedNode,
+    /// Volumes that hold data belong to a pool that does not exist; the message names them.
+    PoolMissing,
     /// TLS or authentication is being turned on or off in stages; the message names the stage.
     ChangingSecurity,
     /// The cluster's pods are being stopped.
@@ -107,7 +109,10 @@ impl Reason {
     /// Whether this reason is reported as a warning although the object is not stalled. It may resolve by itself, but often does
     /// not.
     pub(crate) fn warns(self) -> bool {
-        matches!(self, Self::PodFailing | Self::DrainBlocked | Self::MirrorFailing)
+        matches!(
+            self,
+            Self::PodFailing | Self::DrainBlocked | Self::MirrorFailing | Self::SegmentsUnavailable
+        )
     }
 }
 
@@ -171,6 +176,15 @@ impl StatusReport {
             reason: Reason::AsSpecified,
             message: "as specified".into(),
         }
+    }
+
+    /// Stopped, as the spec says. It counts as ready, because Helm and Flux wait for as long as `Ready` is not true.
+    #[must_use]
+    pub fn stopped() -> Self {
+        let message =
+            "no pod runs, and the volumes are kept: remove spec.stopped of the cluster to start it"
+                .into();
+        Self { reason: Reason::Stopped, message, ..Self::ready() }
     }
 
     /// Under way.

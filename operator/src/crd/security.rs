@@ -6,7 +6,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::SecretKeyRef;
+use super::{Fields, SecretKeyRef};
 
 /// The audience of service-account tokens where a cluster names none, and of all that go through a connection.
 pub const AUDIENCE: &str = "geminga";
@@ -20,7 +20,7 @@ pub const CA_KEY: &str = "ca.crt";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsSpec {
-    /// TLS between brokers and bookies: prefer (plaintext is also accepted) or require. Switch a running cluster to prefer first.
+    /// TLS between brokers and bookies: prefer (plaintext is also accepted) or require. The operator takes a running cluster through prefer.
     #[serde(default)]
     pub internal: TlsMode,
     /// TLS for clients and metrics: prefer or require.
@@ -41,6 +41,23 @@ pub struct TlsSpec {
     /// Secret with tls.crt and tls.key from any CA, for clients that connect to its DNS names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_secret: Option<String>,
+}
+
+/// The security that pods get now. It differs from the spec's while a change is staged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SecurityStatus {
+    /// As spec.tls. It is kept until no pod has TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Fields>")]
+    pub tls: Option<TlsSpec>,
+    /// As spec.auth. It is kept until no broker authenticates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Fields>")]
+    pub auth: Option<AuthSpec>,
+    /// The audiences of all brokers. A token that every broker must accept needs them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub audiences: Vec<String>,
 }
 
 /// Whether plaintext is accepted in addition to TLS.

@@ -41,7 +41,7 @@ pub struct Account {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// The audience of its tokens.
+    /// The audiences of its tokens, separated by commas.
     pub audience: String,
 }
 
@@ -62,7 +62,9 @@ impl Account {
         };
         let kubernetes = kubernetes.ok_or_else(|| none("there is no connection to Kubernetes"))?;
         let accounts: Api<ServiceAccount> = Api::namespaced(kubernetes.clone(), &self.namespace);
-        let wish = json!({"spec": {"audiences": [self.audience], "expirationSeconds": TOKEN_LIFE.as_secs()}});
+        let audiences: Vec<&str> = self.audience.split(',').collect();
+        let wish =
+            json!({"spec": {"audiences": audiences, "expirationSeconds": TOKEN_LIFE.as_secs()}});
         let wish: TokenRequest = serde_json::from_value(wish).expect("these are its fields");
         let renew_at = Instant::now() + TOKEN_LIFE / 2;
         match accounts.create_token_request(&self.name, &PostParams::default(), &wish).await {

@@ -189,6 +189,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -223,9 +224,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: >-
-                  The policies that this object has set. A policy that is removed from the spec
-                  is unset on the server.
+                description: |-
+                  The policies that this object has set. A policy that is removed from the spec is unset on the server. The entries
+                  spec.partitioner and spec.type record that those fields have been applied.
                 items:
                   type: string
                 type: array
@@ -248,7 +249,9 @@ spec:
                 type: object
               serverName:
                 default: ""
-                description: Its full name on the server.
+                description: >-
+                  The full name of the resource that this object owns on the server; empty while
+                  it owns none.
                 type: string
             type: object
         required:

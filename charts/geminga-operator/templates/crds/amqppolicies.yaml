@@ -182,6 +182,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -216,9 +217,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: >-
-                  The policies that this object has set. A policy that is removed from the spec
-                  is unset on the server.
+                description: |-
+                  The policies that this object has set. A policy that is removed from the spec is unset on the server. The entries
+                  spec.partitioner and spec.type record that those fields have been applied.
                 items:
                   type: string
                 type: array
@@ -241,7 +242,9 @@ spec:
                 type: object
               serverName:
                 default: ""
-                description: Its full name on the server.
+                description: >-
+                  The full name of the resource that this object owns on the server; empty while
+                  it owns none.
                 type: string
             type: object
         required:

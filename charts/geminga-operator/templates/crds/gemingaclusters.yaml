@@ -31,6 +31,10 @@ spec:
       name: Image
       priority: 1
       type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+      name: Message
+      priority: 1
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
@@ -1403,7 +1407,7 @@ spec:
                     type: string
                   internal:
                     default: require
-                    description: "TLS between brokers and bookies: prefer (plaintext is also accepted) or require. Switch a running cluster to prefer first."
+                    description: "TLS between brokers and bookies: prefer (plaintext is also accepted) or require. The operator takes a running cluster through prefer."
                     enum:
                     - prefer
                     - require
@@ -1514,6 +1518,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -1624,6 +1629,28 @@ spec:
                   format: int64
                   type: integer
                 description: When each policy left the spec, in Unix ms. It is unset 5 minutes later.
+                type: object
+              security:
+                description: The TLS and authentication that pods get now.
+                nullable: true
+                properties:
+                  audiences:
+                    description: >-
+                      The audiences of all brokers. A token that every broker must accept needs them
+                      all.
+                    items:
+                      type: string
+                    type: array
+                  auth:
+                    description: As spec.auth. It is kept until no broker authenticates.
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  tls:
+                    description: As spec.tls. It is kept until no pod has TLS.
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                 type: object
               tlsThroughout:
                 description: "Every broker has its certificate: clients can use https."

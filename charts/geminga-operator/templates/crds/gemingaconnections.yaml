@@ -131,6 +131,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped

@@ -205,6 +205,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -263,7 +264,9 @@ spec:
                 type: array
               serverName:
                 default: ""
-                description: Its namespace and subject on the server.
+                description: >-
+                  The namespace and the subject that this object owns on the server; empty while
+                  it owns none.
                 type: string
               version:
                 description: The subject's version that this object was last found as.

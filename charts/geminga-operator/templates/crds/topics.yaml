@@ -105,8 +105,10 @@ spec:
                 nullable: true
                 type: string
                 x-kubernetes-validations:
-                - message: the partitioner is chosen when the topic is created
-                  rule: self == oldSelf
+                - message: >-
+                    the partitioner is chosen when the topic is created, and only Ranges can
+                    change, to Kafka
+                  rule: self == oldSelf || (oldSelf == 'Ranges' && self == 'Kafka')
               policies:
                 description: Topic-level policies.
                 nullable: true
@@ -448,6 +450,7 @@ spec:
                       - MirrorFailing
                       - SegmentsUnavailable
                       - SharedNode
+                      - PoolMissing
                       - ChangingSecurity
                       - Stopping
                       - Stopped
@@ -482,9 +485,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               managedPolicies:
-                description: >-
-                  The policies that this object has set. A policy that is removed from the spec
-                  is unset on the server.
+                description: |-
+                  The policies that this object has set. A policy that is removed from the spec is unset on the server. The entries
+                  spec.partitioner and spec.type record that those fields have been applied.
                 items:
                   type: string
                 type: array
@@ -507,7 +510,9 @@ spec:
                 type: object
               serverName:
                 default: ""
-                description: Its full name on the server.
+                description: >-
+                  The full name of the resource that this object owns on the server; empty while
+                  it owns none.
                 type: string
             type: object
         required:

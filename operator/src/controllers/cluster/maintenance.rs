@@ -5,13 +5,14 @@ use serde_json::{Value, json};
 
 use super::{
     feature_level::{did_not_start, too_old},
+    health::LeftClaim,
     plan::{Action, Observed},
 };
 use crate::{
     controllers::{
         marks::Marks,
         pool::deleted::{self, DeletedSeen},
-        templates::{edited, restarted},
+        templates::{edited, evenly_rolled, restarted},
     },
     crd::{
         DeletedPool, GemingaClusterSpec, GemingaClusterStatus, OPERATOR_VERSION, Reason,
@@ -42,6 +43,8 @@ pub struct MaintenanceSeen {
     pub rolling_cluster: Option<String>,
     /// The pools that were deleted and still have a StatefulSet.
     pub deleted_pools: Vec<DeletedSeen>,
+    /// The volumes of pools that are gone with their StatefulSet.
+    pub left_claims: Vec<LeftClaim>,
     /// The pools that have not joined yet. One that was deleted before still needs its drain notes.
     pub new_pools: Vec<String>,
     /// The time between a pool's deletion and its drain, so that an uninstall, which deletes the cluster next, starts none.
@@ -105,7 +108,11 @@ impl Maintenance<'_> {
 
     /// The brokers' Deployment; none while a new pod template waits for this cluster's turn.
     pub(super) fn brokers(&self, image: &str, status: &mut UpgradeStatus) -> Option<Manifest> {
-        let brokers = restarted(self.held_brokers(image, status), &self.marks.restart);
+        let mut brokers = restarted(self.held_brokers(image, status), &self.marks.restart);
+        let own = self.spec.brokers.pod_template.0.get("spec");
+        if own.is_none_or(|own| own["topologySpreadConstraints"].is_null()) {
+            brokers = evenly_rolled(brokers, self.live_brokers());
+        }
         let live = &self.live_brokers()["spec"]["template"]["metadata"]["annotations"][TEMPLATE];
         let is_outdated = live.as_str().is_some_and(|live| live != template_hash(&brokers));
         let seen = &self.observed.maintenance;
@@ -167,7 +174,12 @@ impl Maintenance<'_> {
                 cluster_id: status.cluster_id.clone(),
                 drains: Vec::new(),
             });
-            if working.is_none() {
+            if self.spec.stopped {
+                let has_brokers = self.observed.members.brokers().next().is_some();
+                let step = deleted::stop(pool).filter(|_| !has_brokers);
+                actions
+                    .extend(step.map(|step| Action::DeletedPool { pool: pool.name.clone(), step }));
+            } else if working.is_none() {
                 let is_due = noted.is_some() && seen.now_ms - note.since_ms >= seen.drain_delay_ms;
                 let (steps, (reason, why)) = match is_due {
                     true => deleted::drain(pool, &mut note, self.facts),

@@ -1,11 +1,16 @@
 //! The controller for clusters.
 
+mod etcd;
 pub(super) mod feature_level;
+pub mod health;
 mod listeners;
 pub mod maintenance;
+pub mod members;
 mod observe;
 mod observe_maintenance;
+pub(super) mod observe_members;
 pub mod plan;
+pub mod security;
 pub mod zones;
 
 use std::time::Duration;

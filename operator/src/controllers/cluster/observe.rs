@@ -1,7 +1,7 @@
 //! Observes a cluster's current state. Read-only.
 
 use k8s_openapi::api::{
-    apps::v1::Deployment,
+    apps::v1::{Deployment, StatefulSet},
     core::v1::{Pod, Service, ServiceAccount},
     policy::v1::PodDisruptionBudget,
 };
@@ -59,11 +59,17 @@ pub(super) async fn observe(
             observed.objects.insert(format!("PodDisruptionBudget/{budget}"), live);
         }
     }
-    if cluster.spec.auth.is_some()
+    let recorded = cluster.status.as_ref().and_then(|status| status.security.as_ref());
+    if (cluster.spec.auth.is_some() || recorded.is_some_and(|recorded| recorded.auth.is_some()))
         && let Some(live) = kubernetes.live::<ServiceAccount>(CLUSTER_ACCOUNT).await?
     {
         observed.objects.insert(format!("ServiceAccount/{CLUSTER_ACCOUNT}"), live);
     }
+    let etcd = super::etcd::bundled_name(&name);
+    if let Some(live) = kubernetes.live::<StatefulSet>(&etcd).await? {
+        observed.objects.insert(format!("StatefulSet/{etcd}"), live);
+    }
+    observed.members = super::observe_members::observe(&kubernetes, &name, &cluster.spec).await?;
     observed.maintenance = super::observe_maintenance::observe(cluster, context).await?;
     let pools = kubernetes.list::<BookiePool>("").await?;
     let zoned = pools.iter().filter(|pool| pool.spec.cluster == name);
@@ -96,7 +102,7 @@ fn pool_seen(pool: BookiePool) -> PoolSeen {
     }
 }
 
-fn brokers_seen(live: &Value) -> BrokersSeen {
+pub(super) fn brokers_seen(live: &Value) -> BrokersSeen {
     let number = |path: &str| {
         let found = live.pointer(path).and_then(Value::as_i64).unwrap_or_default();
         i32::try_from(found).unwrap_or(i32::MAX)

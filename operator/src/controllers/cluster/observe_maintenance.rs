@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{PersistentVolumeClaim, Pod},
+};
 use kube::{Api, ResourceExt, api::ListParams};
 
-use super::maintenance::MaintenanceSeen;
+use super::{health::LeftClaim, maintenance::MaintenanceSeen};
 use crate::{
     controllers::{
         context::{Context, Error},
@@ -36,7 +39,8 @@ pub(super) async fn observe(
         drain_delay_ms: i64::try_from(delay.as_millis()).unwrap_or(i64::MAX),
         ..MaintenanceSeen::default()
     };
-    // StatefulSets are read first: a pool is older than its StatefulSet, so a new pool never looks deleted.
+    // A pool is older than its StatefulSet and its claims, and is read after them, so a new pool never looks deleted.
+    let claims = kubernetes.list::<PersistentVolumeClaim>(&bookie_selector(&name)).await?;
     let sets = kubernetes.list::<StatefulSet>(&bookie_selector(&name)).await?;
     let mut pools = kubernetes.list::<BookiePool>("").await?;
     pools.retain(|pool| pool.spec.cluster == name);
@@ -46,6 +50,14 @@ pub(super) async fn observe(
     let pods = kubernetes.list::<Pod>(&bookie_selector(&name)).await?;
     seen.started_bookie =
         pods.iter().find(|pod| is_newly_ready(pod, now, SETTLE)).map(ResourceExt::name_any);
+    for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
+        let Some(pool) = claim.labels().get(POOL_LABEL) else { continue };
+        if !pools.iter().any(|live| live.name_any() == *pool)
+            && !sets.iter().any(|set| set.labels().get(POOL_LABEL) == Some(pool))
+        {
+            seen.left_claims.push(LeftClaim { name: claim.name_any(), pool: pool.clone() });
+        }
+    }
     for set in sets {
         let Some(pool) = set.labels().get(POOL_LABEL).cloned() else { continue };
         let uid = cluster.metadata.uid.as_ref();

@@ -10,9 +10,10 @@ use geminga_runtime::clock::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::listeners;
 use super::maintenance::{Maintenance, MaintenanceSeen};
+use super::members::MembersSeen;
 use super::zones::{self, PoolZone};
+use super::{etcd, health, listeners, security};
 use crate::{
     controllers::{
         Planned,
@@ -21,7 +22,8 @@ use crate::{
         pool::plan::{Action as PoolAction, ServerSeen},
     },
     crd::{
-        BrokerStatus, GemingaClusterSpec, GemingaClusterStatus, PolicyValues, Reason, StatusReport,
+        AuthMode, BrokerStatus, GemingaClusterSpec, GemingaClusterStatus, PolicyValues, Reason,
+        StatusReport,
     },
     manifest::Manifest,
     server::ClusterFacts,
@@ -39,6 +41,8 @@ pub struct Observed {
     pub brokers: Option<BrokersSeen>,
     /// Live objects by `Kind/name`.
     pub objects: BTreeMap<String, Value>,
+    /// Its brokers and bookies.
+    pub members: MembersSeen,
     /// The cluster's pools.
     pub pools: Vec<PoolSeen>,
     /// The zones of the pools that have bookies.
@@ -170,6 +174,15 @@ pub fn plan(
     if marks.paused {
         return only(status, StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
     }
+    let (requested, members) = (spec, &observed.members);
+    let staged = security::staged(requested, before.security.as_ref(), members);
+    let mut spec = staged.as_ref().unwrap_or(requested).clone();
+    if spec.stopped {
+        // Not in the stored spec, so an autoscaler may change its number meanwhile.
+        spec.brokers.replicas = 0;
+        status.bookies = 0;
+    }
+    let spec = &spec;
     let maintenance = Maintenance { owner, spec, marks, before, observed, facts };
     let live = |manifest: &Manifest| {
         observed.objects.get(&format!("{}/{}", manifest.kind(), manifest.name()))
@@ -178,19 +191,28 @@ pub fn plan(
     let budget = maintenance.bookie_budget(&mut status);
     let is_stale = live(&budget).is_some_and(|live| budget.differs_from(Some(live)));
     let mut actions = Vec::from_iter(is_stale.then(|| Action::Apply(budget.clone())));
+    // So is etcd, which Helm has changed whatever the operator makes of the spec.
+    let listeners = etcd::bundled_listeners(owner, observed);
+    let restarts_etcd = listeners.is_some();
+    actions.extend(listeners.map(Action::Apply));
     let new_budget = live(&budget).is_none().then_some(budget);
     let checked = maintenance
         .refusal()
         .map_or(Ok(()), Err)
-        .and_then(|()| spec.check_listeners())
-        .and_then(|()| check_exposure(owner, spec, &observed.objects))
+        .and_then(|()| requested.check_listeners())
+        .and_then(|()| check_exposure(owner, requested, &observed.objects))
+        .and(staged.map(drop))
         .and_then(|()| Overrides::of_brokers(spec).check());
     if let Err(why) = checked.and_then(|()| stores::check(spec)) {
         let serves = status.brokers.ready > 0 && facts.is_ok();
-        let report = StatusReport::stalled(serves, Reason::InvalidSpec, why);
+        let mut report = StatusReport::stalled(serves, Reason::InvalidSpec, why);
+        if let Ok(facts) = facts {
+            health::unavailable_segments(facts, &mut report);
+        }
         return Plan { actions, status, report };
     }
     let (image, waits) = image(spec, observed);
+    let awaited_bookie = facts.ok().and_then(|_| etcd::awaited_bookie(spec, observed));
     let manifests = [broker_service(owner, spec), disruption_budget(owner, "broker")];
     let account = spec.auth.as_ref().map(|_| cluster_account(&owner.namespace));
     let services = listeners::services(owner, spec, &observed.objects);
@@ -199,16 +221,19 @@ pub fn plan(
         .chain(services.wanted)
         .chain(manifests)
         .chain(new_budget)
-        .chain(maintenance.brokers(&image, &mut status.upgrade))
+        .chain(
+            maintenance.brokers(&image, &mut status.upgrade).filter(|_| awaited_bookie.is_none()),
+        )
+        .filter(|manifest| !exposes_early(requested, members, manifest, live(manifest)))
         .filter(|manifest| manifest.differs_from(live(manifest)))
         .map(Action::Apply)
         .collect();
-    let applies = !changed.is_empty();
+    let (applies, waits) = (restarts_etcd || !changed.is_empty(), awaited_bookie.or(waits));
     actions.extend(new_key_secret(owner, spec, observed).map(Action::GenerateKey));
     actions.extend(changed);
     let replaced = |brokers: &BrokersSeen| brokers.settled && brokers.updated >= brokers.replicas;
     let rolled = !applies && waits.is_none() && observed.brokers.as_ref().is_some_and(replaced);
-    status.tls_throughout = spec.tls.is_some() && (before.tls_throughout || rolled);
+    security::record(spec, members, rolled, &mut status);
     // Until then an old broker may send clients there.
     if rolled {
         actions.extend(
@@ -218,7 +243,16 @@ pub fn plan(
     if facts.is_ok() {
         actions.extend(policies(&wanted, &observed.own_policies, &mut status, now));
     }
-    let mut report = report(spec, observed, facts, waits, applies);
+    let mut report = match spec.stopped {
+        true => stop_report(members, applies),
+        false => report(spec, observed, facts, waits, applies),
+    };
+    if matches!(report.reason, Reason::AsSpecified | Reason::Applying | Reason::Rolling)
+        && let Some(message) = security::progress(requested, spec, members)
+    {
+        report =
+            StatusReport { reconciling: true, reason: Reason::ChangingSecurity, message, ..report };
+    }
     maintenance.finish(&mut actions, &mut status, &mut report);
     // Once nothing else is under way, so that it hides no trouble of pods.
     if let Some(why) = services.conflict.filter(|_| report.reason == Reason::AsSpecified) {
@@ -233,7 +267,38 @@ pub fn plan(
     if report == StatusReport::ready() {
         mention_waiting(&mut report, &status.removed_policies);
     }
+    if let Ok(facts) = facts {
+        health::missing_pool(&observed.maintenance.left_claims, facts, &mut report);
+        health::unavailable_segments(facts, &mut report);
+        health::shared_node(&spec.ledgers, facts, &mut report);
+    }
     Plan { actions, status, report }
+}
+
+/// Whether a manifest would open a Service to the outside before every broker has the authentication that the spec asks for.
+fn exposes_early(
+    spec: &GemingaClusterSpec,
+    members: &MembersSeen,
+    manifest: &Manifest,
+    live: Option<&Value>,
+) -> bool {
+    let type_ = &manifest.object()["spec"]["type"];
+    (type_ == "LoadBalancer" || type_ == "NodePort")
+        && live.is_none_or(|live| live["spec"]["type"] == "ClusterIP")
+        && spec.auth.as_ref().is_some_and(|auth| auth.mode == AuthMode::On)
+        && members.brokers().any(|broker| broker.auth != Some(AuthMode::On))
+}
+
+/// The report of a cluster with `spec.stopped`. Its pools stop their bookies once no broker is left.
+fn stop_report(members: &MembersSeen, applies: bool) -> StatusReport {
+    let why = match members.brokers().next().or(members.all.first()) {
+        Some(member) => {
+            format!("brokers stop first, and then bookies: waiting for {}", member.name)
+        }
+        None if applies => "objects are being created or updated".to_owned(),
+        None => return StatusReport::stopped(),
+    };
+    StatusReport::working(false, Reason::Stopping, why)
 }
 
 /// The encryption key's Secret, until the brokers mount it. A lost one is not replaced, because no new key reads what it encrypted.

@@ -38,6 +38,12 @@ pub(super) fn also_owned(manifest: Manifest, cluster: &str, uid: Option<&str>) -
     })
 }
 
+/// Stops the bookies with their cluster. When it starts again, their volumes bring them back and the drain continues.
+pub(in crate::controllers) fn stop(seen: &DeletedSeen) -> Option<Action> {
+    let runs = seen.left.set.as_ref().is_some_and(|set| set.replicas > 0);
+    runs.then(|| Action::Scale { set: set_name(&seen.name), replicas: 0 })
+}
+
 /// Scales the pool down to zero, and then deletes its objects. Updates `note`, and returns the steps and their description.
 pub(in crate::controllers) fn drain(
     seen: &DeletedSeen,
@@ -53,9 +59,9 @@ pub(in crate::controllers) fn drain(
     let mut work = Work::default();
     let replicas = view.members(0, &mut work);
     let running = seen.left.set.as_ref().map_or(0, |set| set.replicas);
-    let is_empty = running == 0 && seen.left.pods.is_empty() && work.notes.is_empty();
+    let is_empty = running.max(replicas) == 0 && seen.left.pods.is_empty() && work.notes.is_empty();
     let mut actions = work.noted;
-    if replicas < running {
+    if replicas != running {
         actions.push(Action::Scale { set: view.set.clone(), replicas });
     }
     actions.extend(work.then);

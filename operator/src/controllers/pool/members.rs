@@ -1,16 +1,22 @@
-//! Decides the number of bookies. A bookie is removed only after its drain is confirmed (DC1). Pure.
+//! Decides the number of bookies. A volume that holds data gets its bookie until its drain is confirmed (DC1). Pure.
 
-use super::plan::{Action, View, Work, bookie, ordinal};
+use super::{
+    plan::{Action, View, Work, bookie, ordinal},
+    stop::was_stopped,
+};
 use crate::{
     crd::{DrainNote, Reason},
     server::{BookieFacts, ClusterFacts},
+    workloads::pod_of_claim,
 };
 
 impl View<'_> {
     /// Returns the number of bookies to run now, and plans drain notes, drains, and the deletion of removed bookies' volumes.
     pub(super) fn members(&self, wanted: i32, work: &mut Work) -> i32 {
         work.notes.clone_from(&self.before.drains);
-        let Some(set) = &self.observed.set else { return self.first_members(work, wanted) };
+        let Some(set) = self.observed.set.as_ref().filter(|_| !was_stopped(self.observed)) else {
+            return self.first_members(work, wanted);
+        };
         let facts = match self.same_cluster() {
             Ok(facts) => facts,
             // Adding bookies needs no confirmation from the server.
@@ -26,7 +32,18 @@ impl View<'_> {
         let wanted = wanted.min(self.lowest_proven(&work.notes));
         let mut replicas = set.replicas.max(wanted);
         self.take_back(facts, replicas.min(wanted), work);
-        if replicas > wanted {
+        // A confirmed bookie that is gone must not start again on its old volume, so that volume is deleted first.
+        let with_data = self.with_data(&work.notes);
+        let is_removing = work.notes.iter().any(|note| {
+            let ordinal = ordinal(&self.set, &note.bookie);
+            note.proven && ordinal.is_some_and(|ordinal| (replicas..with_data).contains(&ordinal))
+        });
+        if with_data > replicas && !is_removing {
+            replicas = with_data;
+            let why =
+                format!("{} is started, because its volume holds data", self.name(replicas - 1));
+            work.working.push((Reason::Starting, why));
+        } else if replicas > wanted {
             replicas = self.drain_highest(facts, replicas, work);
         } else {
             self.drain_strays(facts, replicas, work);
@@ -46,12 +63,26 @@ impl View<'_> {
         proven.filter_map(|note| ordinal(&self.set, &note.bookie)).min().unwrap_or(i32::MAX)
     }
 
-    /// Without a StatefulSet: a new pool, or one whose set was orphaned for larger volumes or deleted by a user. It comes
-    /// back with as many as there were: fewer is a matter of drains.
+    /// The number of bookies that gives every volume with data its bookie. Without the server's word, any volume may hold data.
+    fn with_data(&self, notes: &[DrainNote]) -> i32 {
+        let holds_data = |name: &&str| {
+            let is_known = |facts| {
+                bookie(facts, name).is_some_and(|own| !own.drain.as_ref().is_some_and(|d| d.proven))
+            };
+            !notes.iter().any(|note| note.proven && note.bookie == *name)
+                && self.same_cluster().map_or(true, is_known)
+        };
+        let claims = self.observed.claims.iter().filter(|claim| !claim.terminating);
+        let bookies = claims.filter_map(|claim| pod_of_claim(&claim.name)).filter(holds_data);
+        bookies.filter_map(|name| ordinal(&self.set, name)).max().map_or(0, |highest| highest + 1)
+    }
+
+    /// Without a StatefulSet that runs: a new, reinstalled or stopped pool, or one whose set was orphaned for larger volumes or
+    /// deleted by a user. It comes back with as many as there were, or as its volumes need: fewer is a matter of drains.
     fn first_members(&self, work: &mut Work, wanted: i32) -> i32 {
         let there = self.observed.pods.iter().filter_map(|pod| ordinal(&self.set, &pod.name)).max();
         let there = there.map_or(0, |highest| highest + 1).max(self.before.replicas);
-        wanted.min(self.lowest_proven(&work.notes)).max(there)
+        wanted.min(self.lowest_proven(&work.notes)).max(there).max(self.with_data(&work.notes))
     }
 
     /// Updates the drain notes. If the operator requested a bookie's drain and its cookie is gone, the drain is confirmed.
@@ -103,13 +134,17 @@ impl View<'_> {
         if self.drain(found, work) { current - 1 } else { current }
     }
 
-    /// Drains bookies that have a cookie but no ordinal: they joined while their pod was being removed, or their pod was deleted
-    /// externally. Their ledgers are re-replicated from the other bookies' copies, as in any drain.
+    /// Drains bookies that have a cookie, but neither an ordinal nor a volume with data to start on. Their ledgers are re-replicated from the other bookies' copies, as in any drain.
     fn drain_strays(&self, facts: &ClusterFacts, replicas: i32, work: &mut Work) {
+        // One that has joined again after its confirmation needs a new drain, and is started once that is noted.
+        let was_confirmed = |id: &str| work.notes.iter().any(|n| n.proven && n.bookie == id);
         let stray = |bookie: &&BookieFacts| {
             ordinal(&self.set, &bookie.id).is_some_and(|ordinal| ordinal >= replicas)
                 && !bookie.registered
                 && self.pod(&bookie.id).is_none()
+                && (bookie.drain.as_ref().is_some_and(|drain| drain.proven)
+                    || was_confirmed(&bookie.id)
+                    || self.claims(&bookie.id).iter().all(|claim| claim.terminating))
         };
         let highest = facts.bookies.iter().filter(stray).max_by_key(|b| ordinal(&self.set, &b.id));
         if let Some(highest) = highest {

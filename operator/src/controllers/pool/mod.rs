@@ -6,6 +6,7 @@ pub(super) mod observe;
 pub mod plan;
 mod replace;
 mod roll;
+mod stop;
 mod volumes;
 
 use k8s_openapi::api::{

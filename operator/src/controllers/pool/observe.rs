@@ -8,7 +8,7 @@ use k8s_openapi::api::{
     core::v1::{PersistentVolumeClaim, Pod, Service},
 };
 use kube::{Resource, ResourceExt};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     plan::{ClaimSeen, Observed, PodSeen, ServerSeen, SetSeen, ordinal},
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     controllers::{
-        cluster::feature_level::is_refusal,
+        cluster::{feature_level::is_refusal, members::Member, observe_members},
         context::{Context, Error, Reached},
         marks::Marks,
         pods,
@@ -44,9 +44,11 @@ pub(super) async fn observe(
     if let Some(found) = found.filter(|found| found.metadata.deletion_timestamp.is_none()) {
         observed.cluster_uid = found.uid();
         observed.waits_for_cluster = found.awaits_operator_upgrade();
+        observed.members = observe_members::observe(&kubernetes, cluster, &found.spec).await?;
         observed.cluster = Some(found.spec);
         let status = found.status.unwrap_or_default();
         observed.upgrade = status.upgrade;
+        observed.security = status.security;
         let deleted = status.deleted_pools.into_iter().find(|deleted| deleted.name == name);
         observed.inherited_drains = deleted.map(|deleted| deleted.drains).unwrap_or_default();
     }
@@ -137,6 +139,7 @@ fn pod_seen(pod: &Pod, now: Timestamp) -> PodSeen {
         uid: pod.uid().unwrap_or_default(),
         template: pod.annotations().get(TEMPLATE).cloned().unwrap_or_default(),
         image: image.unwrap_or_default(),
+        etcd: Member::of_pod(String::new(), &json!(pod.spec), false).map(|own| own.etcd),
         ready: pods::is_ready(pod),
         terminating: pod.meta().deletion_timestamp.is_some(),
         stopped: pods::stopped(pod),

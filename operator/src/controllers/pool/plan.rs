@@ -1,6 +1,7 @@
 //! Plans the steps for a bookie pool. Pure.
 //!
-//! Two rules protect the data:
+//! Three rules protect the data:
+//! - **A volume that holds data gets its bookie** until its drain is confirmed, whatever was deleted or reinstalled.
 //! - **A bookie is removed only after its drain is confirmed** (DC1). Scaling down drains the highest ordinal first, one at a time.
 //!   The drain is recorded in the status before the server is asked, so that a restarted operator continues it, and raising the
 //!   number again cancels it. A confirmed drain cannot be cancelled: the pod is deleted, then its volume, and only then may the
@@ -8,24 +9,29 @@
 //!   operator requested no longer has a cookie. A server of another cluster confirms nothing.
 //! - **A bookie is replaced only while all data is fully replicated** (U1): nothing is under-replicated or lost, every bookie of
 //!   the cluster is registered and none is in limbo, and every pod of every pool exists and is ready. A pod that is already down
-//!   may be replaced at once: one whose process Kubernetes reports as not running, or that is not ready and holds no lease.
+//!   may be replaced at once: one whose process Kubernetes reports as not running, or that is not ready and holds no lease. So may
+//!   a bookie that runs but is cut off from its cluster, since only its replacement can end that.
 
 use std::{collections::BTreeMap, fmt};
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{deleted::also_owned, replace::with_switch, volumes::check_disks};
+use super::{deleted::also_owned, replace::with_switch, stop::stop, volumes::check_disks};
 use crate::{
     controllers::{
         Planned,
-        cluster::feature_level::{did_not_start, guarded, too_old},
+        cluster::{
+            feature_level::{did_not_start, guarded, too_old},
+            members::MembersSeen,
+            security,
+        },
         marks::Marks,
         templates::restarted,
     },
     crd::{
         BookiePoolSpec, BookiePoolStatus, ConditionStatus, DrainNote, GemingaClusterSpec,
-        OPERATOR_VERSION, Reason, Replacement, StatusReport, UpgradeStatus,
+        OPERATOR_VERSION, Reason, Replacement, SecurityStatus, StatusReport, UpgradeStatus,
     },
     manifest::Manifest,
     server::{BookieFacts, ClusterFacts},
@@ -45,6 +51,10 @@ pub struct Observed {
     pub cluster_uid: Option<String>,
     /// The cluster's feature level, and the levels of its earlier images.
     pub upgrade: UpgradeStatus,
+    /// The security that the cluster has recorded.
+    pub security: Option<SecurityStatus>,
+    /// All brokers and bookies of the cluster.
+    pub members: MembersSeen,
     /// The operator was upgraded, and the cluster waits for its turn.
     pub waits_for_cluster: bool,
     /// The images that did not start in the cluster's pools because they are below the feature level.
@@ -87,6 +97,8 @@ pub struct PodSeen {
     pub template: String,
     /// The image that it runs.
     pub image: String,
+    /// Its etcd endpoints.
+    pub etcd: Option<Vec<String>>,
     /// Its readiness.
     pub ready: bool,
     /// It is being deleted.
@@ -189,7 +201,7 @@ pub enum Action {
         /// Whether it has the permission afterwards.
         allowed: bool,
     },
-    /// Scales the StatefulSet of a deleted pool down.
+    /// Scales the StatefulSet of a deleted pool.
     Scale {
         /// Its name.
         set: String,
@@ -282,18 +294,23 @@ pub fn plan(
     if marks.paused {
         return only(status, StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
     }
-    let Some(cluster) = &observed.cluster else {
+    let Some(requested) = &observed.cluster else {
         let why = format!("there is no GemingaCluster {}", spec.cluster);
         return only(status, StatusReport::working(false, Reason::ClusterNotFound, why));
     };
     // Also with an invalid spec, so that the cluster's other pods do not wait for this pool after an operator upgrade.
     OPERATOR_VERSION.clone_into(&mut status.operator_version);
-    if let Err(why) =
-        Overrides::of_pool(cluster, spec).check().and_then(|()| check_disks(spec, observed))
-    {
-        let ready = status.ready >= spec.replicas;
-        return only(status, StatusReport::stalled(ready, Reason::InvalidSpec, why));
-    }
+    let staged = Overrides::of_pool(requested, spec)
+        .check()
+        .and_then(|()| check_disks(spec, observed))
+        .and_then(|()| security::staged(requested, observed.security.as_ref(), &observed.members));
+    let cluster = match &staged {
+        Ok(staged) => staged,
+        Err(why) => {
+            let ready = status.ready >= spec.replicas;
+            return only(status, StatusReport::stalled(ready, Reason::InvalidSpec, why));
+        }
+    };
     let facts = match &observed.server {
         ServerSeen::Answers(facts) => {
             if before.cluster_id.is_none() {
@@ -319,14 +336,24 @@ pub fn plan(
         work.stuck.push((Reason::InvalidSpec, why));
     }
     let cluster = &cluster;
+    let owned = |manifest| also_owned(manifest, &spec.cluster, observed.cluster_uid.as_deref());
+    let mut effective = spec.clone();
+    if cluster.stopped {
+        // The claim template cannot change. Volumes grow after the start.
+        if let Some(set) = &observed.set {
+            effective.storage.size.clone_from(&set.storage);
+        }
+        let empty_set = bookie_set(owner, &spec.cluster, cluster, &effective, 0);
+        let (actions, report) = stop(&owned(restarted(empty_set, &marks.restart)), observed);
+        (status.updated, status.image) = (0, String::new());
+        return Plan { actions, status, report };
+    }
     if let Err((reason @ Reason::ClusterChanged, why)) = view.same_cluster() {
         work.stuck.push((reason, why));
     }
     let replicas = view.members(spec.replicas, &mut work);
-    let mut effective = spec.clone();
     effective.storage.size = view.volumes(spec, &mut work);
     let manifest = bookie_set(owner, &spec.cluster, cluster, &effective, replicas);
-    let owned = |manifest| also_owned(manifest, &spec.cluster, observed.cluster_uid.as_deref());
     let mut manifest = owned(restarted(manifest, &marks.restart));
     let template = template_hash(&manifest).to_owned();
     status.replacement = view.replacement(&marks.replace, &template, replicas, &mut work);
@@ -372,7 +399,13 @@ pub fn plan(
             "; {missing} pods are missing: kubectl describe statefulset {set} tells why"
         ));
     }
-    let report = work.report(ready, &status, spec, facts);
+    let mut report = work.report(ready, &status, spec, facts);
+    if matches!(report.reason, Reason::AsSpecified | Reason::Applying)
+        && cluster.tls != requested.tls
+        && let Some(why) = security::progress(requested, cluster, &observed.members)
+    {
+        report = StatusReport::working(ready, Reason::ChangingSecurity, why);
+    }
     let mut actions = work.noted;
     actions.extend(work.first);
     actions.extend(work.then);

@@ -30,6 +30,14 @@ impl View<'_> {
         // Replacing a pod that is down loses nothing, and its old template may be the reason why it is down.
         let is_down = |pod: &PodSeen| !pod.ready && (pod.stopped || !self.serves(pod));
         let down = pods.iter().rev().filter(outdated).find(|(_, pod)| is_down(pod));
+        // A bookie that is cut off may be about to return, so these go one at a time. A new pod that fails holds nothing up if the
+        // server says that the next one does not serve either.
+        let is_starting = |(_, pod): &(i32, &PodSeen)| {
+            pod.template == template && !pod.ready && (pod.trouble.is_none() || self.facts.is_err())
+        };
+        let is_settled = count(pods.len()) == replicas && !pods.iter().any(is_starting);
+        let cut_off = pods.iter().rev().filter(outdated).find(|(_, pod)| self.is_cut_off(pod));
+        let down = down.or(cut_off.filter(|_| is_settled));
         let next = match (down, self.readiness_check(&pods, replicas)) {
             (Some((_, pod)), _) => pod,
             (None, Some(why)) => {
@@ -43,6 +51,18 @@ impl View<'_> {
         };
         work.then.push(Action::Replace { pod: next.name.clone(), uid: next.uid.clone() });
         work.working.push((Reason::Rolling, format!("{so_far}; {} is next", next.name)));
+    }
+
+    /// Whether a bookie runs without serving its cluster. Its readiness proves nothing, because images before 0.5.0 stay ready
+    /// without etcd. If no server can tell, a bookie is cut off if it has other etcd endpoints than the spec, and either it or every
+    /// broker is not ready.
+    fn is_cut_off(&self, pod: &PodSeen) -> bool {
+        if self.facts.is_ok() {
+            return self.same_cluster().is_ok() && !self.serves(pod);
+        }
+        let wanted = self.observed.cluster.as_ref().map(|cluster| &cluster.etcd.endpoints);
+        pod.etcd.as_ref().is_some_and(|own| Some(own) != wanted)
+            && !(pod.ready && self.observed.members.brokers().any(|broker| broker.ready))
     }
 
     /// Whether the bookie of a pod holds its lease. If the server does not answer, it is taken to.

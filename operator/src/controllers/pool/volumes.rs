@@ -44,7 +44,13 @@ impl View<'_> {
 pub(super) fn check_disks(spec: &BookiePoolSpec, observed: &Observed) -> Result<(), String> {
     let set = observed.objects.get("StatefulSet");
     let claims = set.and_then(|set| set["spec"]["volumeClaimTemplates"].as_array());
-    match claims.map(|claims| count(claims.len())) {
+    // After a reinstall only the claims are left: data-POD, data1-POD and so on.
+    let of_volumes = || {
+        let kept = observed.claims.iter().filter(|claim| !claim.terminating);
+        let disks = kept.filter_map(|claim| claim.name.strip_prefix("data")?.split_once('-'));
+        disks.map(|(number, _)| number.parse::<i32>().unwrap_or_default().saturating_add(1)).max()
+    };
+    match claims.map(|claims| count(claims.len())).or_else(of_volumes) {
         Some(disks) if disks != spec.storage.disk_count() => Err(format!(
             "spec.storage.disks: the existing bookies have {disks}: create this pool again with that number, and use another pool for the new one"
         )),
