@@ -260,6 +260,25 @@ fn a_full_disk_refuses_what_is_new_keeps_what_is_stored_and_recovers_with_its_sp
 }
 
 #[test]
+fn a_failed_publish_the_status_and_the_doctor_name_the_unavailable_segments() {
+    let disk = SmallDisk::mount(200);
+    let server = Standalone::start(&disk.0.path().join("data"), 1);
+    server.ok(&["topic", "create", "t", "--segments", "2"]);
+    let space = rustix::fs::statvfs(disk.0.path()).expect("it is mounted");
+    let filler = vec![1; ((space.f_bavail - space.f_blocks / 20) * space.f_frsize) as usize];
+    std::fs::write(disk.0.path().join("filler"), filler).expect("it fits");
+    let deadline = std::time::Instant::now() + crate::harness::TIMEOUT;
+    while !server.ok(&["cluster", "status", "-o", "json"]).contains(r#""segments_unavailable": 2"#)
+    {
+        assert!(std::time::Instant::now() < deadline, "{}", server.ok(&["cluster", "status"]));
+    }
+    let error = text(&server.run_with(&["produce", "t", "--timeout", "1s"], "x\n").stderr);
+    assert!(error.contains("The cluster has unavailable segments (2): "), "{error}");
+    let doctor = text(&server.run(&["doctor"]).stdout);
+    assert!(doctor.starts_with("WRONG NOW\n  Unavailable segments (2): "), "{doctor}");
+}
+
+#[test]
 fn three_bookies_leave_free_space_on_a_small_disk_and_all_start_again() {
     let disk = SmallDisk::mount(200);
     let data = disk.0.path().join("data");

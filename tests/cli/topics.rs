@@ -67,6 +67,26 @@ fn headers_are_published_and_subscriptions_are_listed_with_their_backlog() {
 }
 
 #[test]
+fn a_command_without_credentials_is_told_where_the_admins_token_is() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let data = root.path().join("geminga-data");
+    let variables = [("GEMINGA_AUTH_MODE", "on")];
+    let server = Standalone::try_start_at(&data, 1, "127.0.0.1:0", &variables).expect("ready");
+    let next = |directory: &std::path::Path, token: &str| {
+        let mut command = server.client(&["topic", "ls"]);
+        let output = command.current_dir(directory).env("GEMINGA_TOKEN", token).output();
+        let error = text(&output.expect("it runs").stderr);
+        assert!(error.contains("UNAUTHENTICATED"), "{error}");
+        error.split_once("next: ").expect("a next step").1.trim().to_owned()
+    };
+    // As in the container, whose commands run in the directory above the data.
+    let here = next(root.path(), "");
+    server.ok(&["topic", "ls", "--token-file", here.split_once("--token-file ").expect("named").1]);
+    assert!(next(&data, "").ends_with("DATA-DIRECTORY/admin-token"));
+    assert_eq!(next(root.path(), "wrong"), "geminga auth whoami --help");
+}
+
+#[test]
 fn a_tenants_user_lists_the_tenants_topics_without_naming_a_namespace() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let variables = [("GEMINGA_AUTH_MODE", "on")];

@@ -177,6 +177,78 @@ async fn status_is_0_only_when_all_is_ready_and_errors_say_what_to_do() {
     assert!(bare.err.contains("helm install geminga-operator"), "{}", bare.err);
 }
 
+/// Writes an object's conditions in the operator's place: Ready, Reconciling, and their reason.
+async fn set_status(
+    kubernetes: &Kubernetes,
+    [kind, name]: [&str; 2],
+    holds: [bool; 2],
+    reason: &str,
+) {
+    let generation =
+        kubernetes.get(kind, name).await.expect("there")["metadata"]["generation"].clone();
+    let conditions = [("Ready", holds[0]), ("Reconciling", holds[1]), ("Stalled", false)].map(
+        |(type_, holds)| {
+            json!({
+                "type": type_, "status": if holds { "True" } else { "False" }, "reason": reason,
+                "message": "the operator's message", "observedGeneration": generation,
+                "lastTransitionTime": "2026-01-01T00:00:00Z",
+            })
+        },
+    );
+    let status = json!({"status": {"observedGeneration": generation, "conditions": conditions}});
+    let (params, patch) = (PatchParams::default(), Patch::Merge(&status));
+    kubernetes.ours(kind).patch_status(name, &params, &patch).await.expect("patched");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_ends_only_when_nothing_is_left_to_do_and_each_state_has_its_next_step() {
+    const CLUSTER: [&str; 2] = ["GemingaCluster", "demo"];
+    const POOL: [&str; 2] = ["BookiePool", "main"];
+    const TOPIC: [&str; 2] = ["Topic", "orders"];
+    let kubernetes = &Kubernetes::start().await;
+    for ([kind, name], spec) in [
+        (CLUSTER, json!({"image": "geminga:1", "etcd": {"endpoints": ["http://etcd:2379"]}})),
+        (POOL, json!({"cluster": "demo", "replicas": 3, "storage": {"size": "1Gi"}})),
+        (TOPIC, json!({"clusterRef": {"name": "demo"}})),
+    ] {
+        kubernetes.apply(kind, name, spec).await.expect("sound");
+        set_status(kubernetes, [kind, name], [true, false], "AsSpecified").await;
+    }
+    let wait = async || ran(kube(kubernetes, &["status", "--wait-ready", "--timeout", "1s"])).await;
+    let json = async || ran(kube(kubernetes, &["status", "-o", "json"])).await.exits(0).json();
+    wait().await.exits(0);
+
+    for (object, reason) in [(CLUSTER, "WaitingForBookies"), (POOL, "Rolling"), (TOPIC, "Applying")]
+    {
+        set_status(kubernetes, object, [true, true], reason).await;
+        let late = wait().await.exits(NOT_READY);
+        assert!(late.err.contains(&format!("{}: {reason}", object.join("/"))), "{}", late.err);
+        let state = json().await;
+        assert_eq!([&state["ready"], &state["settled"]], [true, false], "{state}");
+        set_status(kubernetes, object, [true, false], "AsSpecified").await;
+    }
+
+    set_status(kubernetes, CLUSTER, [true, false], "SharedNode").await;
+    assert!(wait().await.exits(0).out.contains("run a bookie on another node"));
+
+    set_status(kubernetes, CLUSTER, [false, true], "SegmentsUnavailable").await;
+    let err = ran(kube(kubernetes, &["status"])).await.exits(NOT_READY).err;
+    assert!(err.contains("SegmentsUnavailable: the operator's message"), "{err}");
+    assert!(err.contains("deploy/demo-broker -- geminga doctor"), "{err}");
+
+    set_status(kubernetes, CLUSTER, [false, true], "Stopping").await;
+    wait().await.exits(NOT_READY);
+    set_status(kubernetes, CLUSTER, [true, false], "Stopped").await;
+    set_status(kubernetes, POOL, [false, false], "Stopped").await;
+    set_status(kubernetes, TOPIC, [false, true], "ServerUnreachable").await;
+    let out = wait().await.exits(0).out;
+    assert!(out.contains("stopped: ") && out.contains("1 in a stopped cluster"), "{out}");
+    let state = json().await;
+    assert_eq!([&state["ready"], &state["settled"]], [false, true], "{state}");
+    let refused = ran(kube(kubernetes, &["replace", "main-bookie-0"])).await.exits(REFUSED);
+    assert!(refused.err.contains("start it first"), "{}", refused.err);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_is_followed_to_its_end_left_at_its_timeout_taken_back_and_refused() {
     let (world, _operator) = World::start(5).await;

@@ -62,5 +62,6 @@ mod topics;
 mod totals;
 mod transactions;
 mod types;
+mod unavailable;
 mod unique_names;
 mod workers;
