@@ -20,6 +20,7 @@ mod failover;
 mod faults;
 mod kafka;
 mod members;
+mod nodes;
 mod readme;
 mod split;
 mod stale;

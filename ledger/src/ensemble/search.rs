@@ -46,7 +46,7 @@ pub(super) fn assign<'a>(
 struct Zone<'a> {
     name: &'a str,
     nodes: Vec<(&'a str, Vec<Rank>)>,
-    /// How many of the nodes no fixed slot uses.
+    /// The number of nodes that no fixed slot uses.
     unused: usize,
 }
 
