@@ -42,7 +42,7 @@ func unpack(d *pb.Delivery, segment uint32) unpacked {
 		return u
 	}
 	if d.Format == pb.PayloadFormat_PAYLOAD_FORMAT_PULSAR {
-		u.err = errors.New("a Pulsar batch that is encrypted, or is not valid")
+		u.err = errors.New("a Pulsar batch that is encrypted, is not valid, or decompresses to more than native readers accept; read it with a Pulsar client")
 		return u
 	}
 	if d.Format != pb.PayloadFormat_PAYLOAD_FORMAT_NATIVE {

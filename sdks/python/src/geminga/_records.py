@@ -161,7 +161,10 @@ def split(delivery: Delivery | Batch) -> Sequence[bytes]:
     if delivery.format == common.PAYLOAD_FORMAT_KAFKA_V2:
         raise Damaged("a Kafka batch that is not valid, or decompresses to more than native readers accept")
     if delivery.format == common.PAYLOAD_FORMAT_PULSAR:
-        raise Damaged("a Pulsar batch that is encrypted, or is not valid")
+        raise Damaged(
+            "a Pulsar batch that is encrypted, is not valid, or decompresses to more than native readers accept; "
+            "read it with a Pulsar client"
+        )
     if delivery.format != common.PAYLOAD_FORMAT_NATIVE:
         raise Damaged(f"payload format {delivery.format} is not supported by this client")
     try:
