@@ -67,7 +67,7 @@ fn headers_are_published_and_subscriptions_are_listed_with_their_backlog() {
 }
 
 #[test]
-fn a_command_without_credentials_is_told_where_the_admins_token_is() {
+fn a_command_without_credentials_learns_where_the_admins_token_is() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let data = root.path().join("geminga-data");
     let variables = [("GEMINGA_AUTH_MODE", "on")];

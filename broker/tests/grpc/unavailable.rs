@@ -1,4 +1,4 @@
-//! What the cluster's status says about segments that clients cannot use, and about replicas on one node.
+//! The cluster's status about segments that clients cannot use, and about replicas on one node.
 
 use std::time::Duration;
 

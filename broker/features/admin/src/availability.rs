@@ -1,4 +1,4 @@
-//! What the cluster's status says about segments that clients cannot use, and about replicas that share a node. Pure.
+//! The cluster's status about segments that clients cannot use, and about replicas that share a node. Pure.
 
 use std::collections::BTreeMap;
 

@@ -92,7 +92,7 @@ impl PendingLoads {
         UnavailableSegments { count: lasting().count() as u64, cause: cause.unwrap_or_default() }
     }
 
-    /// What the registration is to say from now on, if that changes.
+    /// The report for the registration, if it changes.
     pub(crate) fn next_report(
         &mut self,
         current: UnavailableSegments,

@@ -132,7 +132,7 @@ pub(super) struct Warning {
     pub(super) times: i32,
 }
 
-/// What every object must reach. A cluster that is stopped as its spec says is no trouble.
+/// The state that every object must reach. A cluster that is stopped as its spec says is no trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     Ready,
