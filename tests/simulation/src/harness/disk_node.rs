@@ -54,6 +54,8 @@ pub(crate) struct DiskNode {
     /// The incarnation of the directory, and whether its bytes were ever changed.
     last: Option<Incarnation>,
     damaged: bool,
+    /// The values of `bookie.node` from which each start draws one; none leaves it empty.
+    machines: &'static [&'static str],
     random: Random,
     config: BookieConfig,
     metrics: BookieMetrics,
@@ -92,6 +94,7 @@ impl DiskNode {
             bookie: None,
             last: None,
             damaged: false,
+            machines: &[],
             random,
             config,
             metrics: BookieMetrics::default(),
@@ -123,6 +126,11 @@ impl DiskNode {
         self.config.gc_share_max = 1.0;
     }
 
+    /// From the next start on, the bookie may come up on another machine each time, so that copies are moved (A5).
+    pub(crate) fn share_machines(&mut self) {
+        self.machines = &["", "w", "x", "y", "z"];
+    }
+
     /// From the next start on, the journal's syncs can be delayed.
     pub(crate) fn allow_slow_syncs(&mut self, world: &World) {
         self.slow_syncs = Some(SlowSyncs::new(world.ether.clone()));
@@ -149,6 +157,10 @@ impl DiskNode {
         }
         world.begin().await;
         self.metrics = BookieMetrics::default();
+        if !self.machines.is_empty() {
+            let drawn = self.random.below(self.machines.len() as u64) as usize;
+            self.machines[drawn].clone_into(&mut self.config.node);
+        }
         let disk: SharedDisk =
             Arc::new(FaultyDisk::over_memory(self.disk.clone(), self.faults.clone()));
         let (disk, journal_io) = match &self.slow_syncs {

@@ -94,12 +94,13 @@ impl Nodes {
         self.nodes[node].up.load(Ordering::Relaxed)
     }
 
-    /// From their next start on all processes run auto-recovery (A1, A2), and collect garbage often.
+    /// From their next start on all processes run auto-recovery (A1, A2, A5), share machines, and collect garbage often.
     pub(crate) fn keep_up(&mut self, maintenance: Maintenance) {
         let random = self.world.random.fork();
         for node in &mut self.nodes {
             if let Body::Disk(body) = &mut node.body {
                 body.collect_often(&random);
+                body.share_machines();
             }
         }
         self.maintenance = Some(maintenance);

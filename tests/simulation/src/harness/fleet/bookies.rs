@@ -61,6 +61,7 @@ impl Bookies {
             id: id.clone(),
             address: format!("{id}:8660"),
             zone: zone_of(number),
+            node: format!("node-{number}"),
             journal_file_bytes: 128 << 10,
             read_buffer_bytes: 0,
             // A busy bookie writes no empty groups, but one with few batches would write one after each.
