@@ -161,6 +161,8 @@ features! {
     LostDisks = 18,
     /// The jumps of brokers' clocks are stored.
     ClockJumps = 18,
+    /// A bookie keeps the copies of a ledger whose replication lock exists, so a move may have it as its target (A5).
+    LockedCopies = 18,
 }
 
 #[cfg(test)]

@@ -3195,7 +3195,7 @@ type Cluster struct {
 	// When the newest backup of the metadata store was begun; 0 without one.
 	BackupAtMs uint64   `protobuf:"varint,16,opt,name=backup_at_ms,json=backupAtMs,proto3" json:"backup_at_ms,omitempty"`
 	Balance    *Balance `protobuf:"bytes,17,opt,name=balance,proto3" json:"balance,omitempty"`
-	// Segments that their owners cannot load, so that clients can neither publish to them nor read them.
+	// Segments that their owners cannot load, or all segments while too few bookies are writable for a new ledger.
 	SegmentsUnavailable uint64 `protobuf:"varint,18,opt,name=segments_unavailable,json=segmentsUnavailable,proto3" json:"segments_unavailable,omitempty"`
 	// The name and error of one of them, and the next step; empty if there are none.
 	UnavailableCause string `protobuf:"bytes,19,opt,name=unavailable_cause,json=unavailableCause,proto3" json:"unavailable_cause,omitempty"`
