@@ -246,8 +246,9 @@ async fn the_bundled_etcd_takes_its_arguments_and_answers_its_probes() {
     let ports =
         [("0.0.0.0:2379", free_port()), ("127.0.0.1:2380", free_port()), ("0.0.0.0:2381", health)];
     let arguments = container["args"].as_array().expect("arguments").iter();
-    let arguments =
-        arguments.map(|argument| own(argument.as_str().expect("text"), directory.path(), &ports));
+    // The variable is empty unless the operator has set its annotation.
+    let arguments = arguments.map(|one| one.as_str().expect("text").replace("$(ALSO_LISTEN)", ""));
+    let arguments = arguments.map(|argument| own(&argument, directory.path(), &ports));
     let mut command = std::process::Command::new(Etcd::binary());
     command.args(arguments);
     let _etcd = Process::start("bundled", command, directory.path());

@@ -51,6 +51,10 @@ fn spec_of(kind: &str, server: &str) -> Value {
         }
         "BookiePool" => return json!({"cluster": "out", "storage": {"size": "1Gi"}}),
         "GemingaConnection" => return json!({"servers": [server]}),
+        "GemingaAccess" => {
+            let grants = json!([{"role": "view", "scope": "public"}]);
+            return json!({"clusterRef": {"name": "out", "namespace": "out"}, "grants": grants});
+        }
         "TopicNamespace" => json!({"tenant": "public"}),
         "Subscription" => json!({"topic": "public/default/out"}),
         "Schema" => json!({"text": "\"string\""}),
@@ -266,5 +270,19 @@ fn the_autoscaler_scales_the_cluster_and_refuses_a_fixed_number_of_brokers() {
     ] {
         let refusal = scaler(values).expect_err(values);
         assert!(refusal.contains(step), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn helm_and_argo_cd_do_not_wait_for_a_stopped_cluster() {
+    let kubernetes = Kubernetes::start().await;
+    let _operator = kubernetes.operator("operator-0", free_port());
+    let install =
+        ["install", "demo", CLUSTER, ETCD, "--set=stopped=true", "--wait", "--timeout=60s"];
+    helm(Some(&kubernetes.kubeconfig()), &install).expect("the wait ends");
+    for (kind, name) in [("GemingaCluster", "demo"), ("BookiePool", "demo-main")] {
+        let object = kubernetes.get(kind, name).await.expect("installed");
+        assert_eq!(object["status"]["conditions"][0]["reason"], "Stopped", "{kind}");
+        assert_eq!(argo_health(&object), "Healthy", "{kind}");
     }
 }

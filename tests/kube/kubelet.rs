@@ -25,6 +25,20 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// The spec of a template's pods, with the values of the variables that come from its annotations.
+pub(crate) fn pod_spec(template: &Value) -> Value {
+    let mut spec = template["spec"].clone();
+    for variable in spec["containers"][0]["env"].as_array_mut().into_iter().flatten() {
+        let path = text(&variable["valueFrom"]["fieldRef"]["fieldPath"]);
+        let key =
+            path.strip_prefix("metadata.annotations['").and_then(|key| key.strip_suffix("']"));
+        if let Some(value) = key.map(|key| template["metadata"]["annotations"][key].clone()) {
+            variable["value"] = value;
+        }
+    }
+    spec
+}
+
 impl Container {
     /// `ports`: addresses in the spec, and the ports of loopback that stand for them.
     pub(crate) async fn of(
@@ -37,6 +51,9 @@ impl Container {
         let account = pod["serviceAccountName"].as_str().unwrap_or("default");
         let mut changes =
             vec![("$(POD_NAME)", name.to_owned()), ("$(POD_IP)", "0.0.0.0".to_owned())];
+        for variable in items(&container["env"]).filter(|one| one["name"] == "ALSO_LISTEN") {
+            changes.push(("$(ALSO_LISTEN)", text(&variable["value"]).to_owned()));
+        }
         for (address, port) in
             ports.iter().copied().chain([("kubernetes.default.svc", kubernetes.port)])
         {
@@ -108,9 +125,9 @@ async fn fill(kubernetes: &Kubernetes, directory: &Path, source: &Value, account
     };
     if let Some(name) = source["secret"]["secretName"].as_str() {
         let only = &source["secret"]["items"];
-        for (key, bytes) in
-            kubernetes.api::<Secret>().get(name).await.expect(name).data.expect(name)
-        {
+        let secret = kubernetes.api::<Secret>().get_opt(name).await.expect(name);
+        assert!(secret.is_some() || source["secret"]["optional"] == true, "no Secret {name}");
+        for (key, bytes) in secret.and_then(|secret| secret.data).unwrap_or_default() {
             if only.is_null() || items(only).any(|item| item["key"] == key) {
                 write(&key, &bytes.0);
             }

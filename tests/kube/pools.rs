@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use geminga_operator::crd::{BookiePool, GemingaCluster};
 use k8s_openapi::api::{
     apps::v1::{Deployment, StatefulSet},
     core::v1::{PersistentVolumeClaim, Pod},
@@ -467,4 +468,82 @@ async fn volumes_grow_and_the_statefulset_is_made_anew_around_its_pods() {
     for claim in claims.list(&ListParams::default()).await.expect("it answers") {
         assert_eq!(json!(claim)["spec"]["resources"]["requests"]["storage"], "20Gi");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reinstall_names_the_volumes_without_a_pool_and_then_starts_all_their_bookies() {
+    let (world, _operator) = World::start(5).await;
+    // As an uninstall and the garbage collector do. The server stays, to say which bookies it knows.
+    let now = DeleteParams::default();
+    world.kubernetes.api::<BookiePool>().delete("main", &now).await.expect("deleted");
+    let sets = world.kubernetes.api::<StatefulSet>();
+    eventually("the pool's objects are gone", async || {
+        sets.delete("main-bookie", &now).await.ok();
+        for pod in world.pods().await {
+            world.kubernetes.api::<Pod>().delete(&pod, &now).await.ok();
+            world.server.bookie(&pod, |bookie| bookie.registered = false);
+        }
+        let cluster = world.kubernetes.get("GemingaCluster", "demo").await?;
+        let stalled = condition(&cluster, "Stalled");
+        let says = stalled["message"].as_str()?.contains("data-main-bookie-4");
+        (says && stalled["status"] == "True" && stalled["reason"] == "PoolMissing").then_some(())
+    })
+    .await;
+
+    world.pool(3, "10Gi").await;
+    world
+        .until("all five run, and the highest is drained", async || {
+            let drains = world.server.calls().contains(&"drain main-bookie-4".to_owned());
+            (drains && world.pods().await == names("", 0..5)).then_some(())
+        })
+        .await;
+    assert_eq!(world.claims().await, names("data-", 0..5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_stops_its_brokers_first_ignores_scaling_and_starts_with_all_its_volumes() {
+    let (world, _operator) = World::start(4).await;
+    let deployments: Api<Deployment> = world.kubernetes.api();
+    let brokers = async || json!(deployments.get("demo-broker").await.ok())["spec"].clone();
+    let template = eventually("brokers", async || brokers().await.get("template").cloned()).await;
+    let pods: Api<Pod> = world.kubernetes.api();
+    let mut broker = template;
+    broker["metadata"]["name"] = json!("broker");
+    let broker: Pod = serde_json::from_value(broker).expect("a pod");
+    pods.create(&PostParams::default(), &broker).await.expect("created");
+    let change = async |spec: Value| {
+        let (clusters, patch) = (world.kubernetes.api::<GemingaCluster>(), json!({"spec": spec}));
+        clusters
+            .patch("demo", &PatchParams::default(), &Patch::Merge(&patch))
+            .await
+            .expect("sound");
+    };
+
+    change(json!({"stopped": true})).await;
+    eventually("the bookies wait for the broker's pod", async || {
+        let ready = condition(&json!({"status": world.status().await}), "Ready");
+        let waits = ready["message"].as_str()?.contains("waiting for pod broker");
+        (waits && brokers().await["replicas"] == 0).then_some(())
+    })
+    .await;
+    assert_eq!(world.status().await["replicas"], 4);
+    pods.delete("broker", &DeleteParams::default()).await.expect("deleted");
+    world.until("stopped", async || world.ready("GemingaCluster", "demo", "Stopped").await).await;
+
+    change(json!({"brokers": {"replicas": 5}})).await;
+    world.pool(3, "10Gi").await;
+    for (kind, name) in [("GemingaCluster", "demo"), ("BookiePool", "main")] {
+        world.until("still stopped", async || world.ready(kind, name, "Stopped").await).await;
+    }
+    assert_eq!(brokers().await["replicas"], 0);
+    assert_eq!((world.pods().await, world.claims().await), (names("", 0..0), names("data-", 0..4)));
+    assert_eq!(world.server.calls(), [""; 0], "nothing is drained");
+
+    change(json!({"stopped": false})).await;
+    world
+        .until("every volume has its bookie", async || {
+            let has_brokers = brokers().await["replicas"] == 5;
+            (has_brokers && world.pods().await == names("", 0..4)).then_some(())
+        })
+        .await;
 }

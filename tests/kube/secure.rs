@@ -3,9 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_client::{Client, ClientBuilder};
-use geminga_operator::{metrics::Metrics, server::Clients};
-use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use kube::api::{Patch, PatchParams};
+use geminga_operator::{controllers::cluster::members::Member, metrics::Metrics, server::Clients};
+use k8s_openapi::api::{
+    apps::v1::{Deployment, StatefulSet},
+    core::v1::Pod,
+};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::{
@@ -15,7 +18,7 @@ use crate::{
     command::ran,
     harness::{Process, eventually, eventually_ok, free_port, http_get},
     helm::{CLUSTER, documents, helm},
-    kubelet::{Container, furnish},
+    kubelet::{Container, furnish, pod_spec},
     scripted::Running,
 };
 
@@ -113,7 +116,8 @@ impl Release {
             _ => {}
         }
         let health = free_port();
-        let container = self.container(name, &workload["spec"]["template"]["spec"], health).await;
+        let container =
+            self.container(name, &pod_spec(&workload["spec"]["template"]), health).await;
         let mut process = Process::start(name, container.command(), self.kubernetes.directory());
         eventually_ok(async || {
             assert!(!process.has_ended(), "{name}: {}", process.log());
@@ -185,6 +189,43 @@ impl Release {
         self.kubernetes.settles("Tenant", tenant, "True", "AsSpecified").await;
     }
 
+    /// Waits until the templates of the broker and the bookies have this `tls.internal`, and etcd's has these further URLs.
+    async fn has_stage(&self, internal: Option<&str>, also: &str) {
+        eventually_ok(async || {
+            let brokers = self.kubernetes.api::<Deployment>().get("demo-broker").await;
+            let workloads = [json!(brokers.ok()), self.stateful_set("demo-main-bookie").await];
+            let modes = workloads.map(|workload| {
+                let member = Member::of_workload("", &workload).expect("a member");
+                json!(member.internal)
+            });
+            let etcd = pod_spec(&self.stateful_set("demo-etcd").await["spec"]["template"]);
+            let urls = etcd["containers"][0]["env"][0]["value"].as_str().unwrap_or_default();
+            let has = modes.iter().all(|mode| *mode == json!(internal)) && urls == also;
+            has.then_some(()).ok_or_else(|| format!("{modes:?}, {urls:?}"))
+        })
+        .await;
+    }
+
+    /// Stands for a pod of the present template in the API server, in place of the one before.
+    async fn show_bookie(&self) {
+        let (pods, name) = (self.kubernetes.api::<Pod>(), "old-bookie");
+        let mut pod = self.stateful_set("demo-main-bookie").await["spec"]["template"].clone();
+        pod["metadata"]["name"] = json!(name);
+        pod["metadata"]["labels"]["geminga.io/pool"] = json!("other");
+        let volumes = pod["spec"]["volumes"].as_array().cloned().unwrap_or_default();
+        pod["spec"]["volumes"] =
+            [volumes, vec![json!({"name": "data", "emptyDir": {}})]].concat().into();
+        let pod: Pod = serde_json::from_value(pod).expect("a pod");
+        if pods.get_opt(name).await.expect("it answers").is_some() {
+            pods.delete(name, &DeleteParams::default()).await.expect("deleted");
+        }
+        pods.create(&PostParams::default(), &pod).await.expect("created");
+    }
+
+    async fn serves_plaintext_etcd(&self) -> bool {
+        http_get(&format!("127.0.0.1:{}", self.etcd[0]), "/version").await.is_some()
+    }
+
     /// Whether etcd answers one who shows the certificate in this directory, or none.
     async fn etcd_answers(&self, files: Option<&str>) -> bool {
         use geminga_runtime::tls::{ClientFiles, ClientTls, Trust};
@@ -223,9 +264,8 @@ async fn the_operator_reaches_old_and_new_brokers_in_both_rolls_and_then_etcd_is
         release.is_reached(&format!("after-{roll}")).await;
         release.start_bookies().await;
         release.check().await;
-        let plain = http_get(&format!("127.0.0.1:{}", release.etcd[0]), "/version").await;
         assert_eq!(
-            plain.is_some(),
+            release.serves_plaintext_etcd().await,
             roll == 1,
             "members without TLS are served until the second roll"
         );
@@ -243,4 +283,42 @@ async fn the_operator_reaches_old_and_new_brokers_in_both_rolls_and_then_etcd_is
     assert!(release.etcd_answers(Some("broker/etcd-tls")).await);
     assert!(!release.etcd_answers(Some("broker/tls")).await, "another certificate of the CA");
     assert!(!release.etcd_answers(None).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_upgrade_turns_secure_on_and_one_turns_it_off_while_old_bookies_serve_new_brokers() {
+    let mut release = Release::new().await;
+    release.set("secure=false").await;
+    release.roll().await;
+    release.start_bookies().await;
+    release.show_bookie().await;
+    for (name, values, also, last) in [
+        ("on", "secure=true,tls.hosts={127.0.0.1}", ",http://0.0.0.0:2379", Some("require")),
+        ("off", "secure=false", ",https://0.0.0.0:2378", None),
+    ] {
+        release.set(values).await;
+        release.has_stage(Some("prefer"), also).await;
+        release.is_reached(&format!("{name}-before")).await;
+
+        // The new broker and the new etcd work with the old bookies, and the old bookie's pod keeps the stage.
+        release.roll().await;
+        release.is_reached(&format!("{name}-first")).await;
+        release.check().await;
+        release.kubernetes.settles("GemingaCluster", "demo", "True", "ChangingSecurity").await;
+        release.has_stage(Some("prefer"), also).await;
+        assert!(release.serves_plaintext_etcd().await);
+        assert!(release.etcd_answers(Some("etcd/tls")).await);
+
+        release.start_bookies().await;
+        release.show_bookie().await;
+        release.has_stage(last, "").await;
+        release.roll().await;
+        release.is_reached(&format!("{name}-last")).await;
+        release.check().await;
+        release.start_bookies().await;
+        release.show_bookie().await;
+        release.kubernetes.settles("GemingaCluster", "demo", "True", "AsSpecified").await;
+        release.check().await;
+        assert_eq!(release.serves_plaintext_etcd().await, last.is_none());
+    }
 }

@@ -73,6 +73,7 @@ spec:
   ingress:
     - ports:
         - {port: 2379, protocol: TCP}
+        - {port: 2378, protocol: TCP}
       from:
         - podSelector:
             matchLabels: {geminga.io/cluster: small}
@@ -101,6 +102,7 @@ spec:
     app.kubernetes.io/component: etcd
   ports:
     - {name: client, port: 2379, targetPort: client, protocol: TCP}
+    - {name: client-tls, port: 2378, targetPort: client-tls, protocol: TCP}
 ---
 # Source: geminga-cluster/templates/etcd.yaml
 apiVersion: apps/v1
@@ -148,11 +150,23 @@ spec:
           image: "registry.example/etcd:v3.6.14"
           imagePullPolicy: Never
           command: [etcd]
+          env:
+            # While pods still use the other port, the operator adds its URL in this annotation.
+            - name: ALSO_LISTEN
+              valueFrom:
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.annotations['geminga.io/also-listen']"}
           args:
             - --name=small-etcd
             - --data-dir=/data/etcd
-            - --listen-client-urls=http://0.0.0.0:2379
+            - --listen-client-urls=http://0.0.0.0:2379$(ALSO_LISTEN)
             - --advertise-client-urls=http://small-etcd.messaging.svc:2379
+            # These files are read only for an https URL.
+            - --cert-file=/etc/geminga/tls/tls.crt
+            - --key-file=/etc/geminga/tls/tls.key
+            - --trusted-ca-file=/etc/geminga/tls/ca.crt
+            - --client-cert-auth
+            # Brokers and bookies show this same certificate. The CA may have issued others.
+            - --client-cert-allowed-hostname=small-etcd.messaging.svc
             # There are no other members.
             - --listen-peer-urls=http://127.0.0.1:2380
             - --initial-advertise-peer-urls=http://127.0.0.1:2380
@@ -164,6 +178,7 @@ spec:
             - --auto-compaction-retention=10m
           ports:
             - {name: client, containerPort: 2379, protocol: TCP}
+            - {name: client-tls, containerPort: 2378, protocol: TCP}
             - {name: health, containerPort: 2381, protocol: TCP}
           # It answers once its log is read, which may take a while.
           startupProbe:
@@ -189,6 +204,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tls, mountPath: /etc/geminga/tls, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: small-etcd-tls, defaultMode: 288, optional: true} # 0440
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -72,6 +72,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
+        - {port: 2379, protocol: TCP}
         - {port: 2378, protocol: TCP}
       from:
         - podSelector:
@@ -153,6 +154,7 @@ spec:
     app.kubernetes.io/instance: demo
     app.kubernetes.io/component: etcd
   ports:
+    - {name: client, port: 2379, targetPort: client, protocol: TCP}
     - {name: client-tls, port: 2378, targetPort: client-tls, protocol: TCP}
 ---
 # Source: geminga-cluster/templates/etcd.yaml
@@ -199,11 +201,17 @@ spec:
           image: "quay.io/coreos/etcd:v3.7.2"
           imagePullPolicy: IfNotPresent
           command: [etcd]
+          env:
+            # While pods still use the other port, the operator adds its URL in this annotation.
+            - name: ALSO_LISTEN
+              valueFrom:
+                fieldRef: {apiVersion: v1, fieldPath: "metadata.annotations['geminga.io/also-listen']"}
           args:
             - --name=demo-etcd
             - --data-dir=/data/etcd
-            - --listen-client-urls=https://0.0.0.0:2378
+            - --listen-client-urls=https://0.0.0.0:2378$(ALSO_LISTEN)
             - --advertise-client-urls=https://demo-etcd.messaging.svc:2378
+            # These files are read only for an https URL.
             - --cert-file=/etc/geminga/tls/tls.crt
             - --key-file=/etc/geminga/tls/tls.key
             - --trusted-ca-file=/etc/geminga/tls/ca.crt
@@ -221,6 +229,7 @@ spec:
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=10m
           ports:
+            - {name: client, containerPort: 2379, protocol: TCP}
             - {name: client-tls, containerPort: 2378, protocol: TCP}
             - {name: health, containerPort: 2381, protocol: TCP}
           # It answers once its log is read, which may take a while.

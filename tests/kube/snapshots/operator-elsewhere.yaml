@@ -47,7 +47,7 @@ metadata:
 rules:
   # Custom resources. The operator never writes a spec: it changes only status and, on most kinds, finalizers.
   - apiGroups: [geminga.io]
-    resources: [gemingaclusters, bookiepools, gemingaconnections, mirrors, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals]
+    resources: [gemingaclusters, bookiepools, gemingaconnections, mirrors, schemas, tenants, topicnamespaces, topics, subscriptions, grants, principals, gemingaaccesses]
     verbs: [get, list, watch]
   - apiGroups: [geminga.io]
     resources: [tenants, topicnamespaces, topics, subscriptions, grants, principals]
@@ -68,6 +68,7 @@ rules:
       - subscriptions/status
       - grants/status
       - principals/status
+      - gemingaaccesses/status
       - amqppolicies/status
       - amqpexchanges/status
       - amqpqueues/status
