@@ -244,16 +244,9 @@ fn choose_writable(
         Err(EnsembleError::NotEnoughBookies(BookieShortage::among(
             available,
             writable,
-            needed(quorum),
+            quorum.bookies_needed(),
         )))
     }
-}
-
-/// The fewest writable bookies that W0 accepts.
-fn needed(quorum: Quorum) -> usize {
-    let (e, w) = (quorum.ensemble(), quorum.write());
-    let fits = |vacant: usize| vacant == 0 || (vacant * w).div_ceil(e) <= quorum.vacant_max();
-    e - (0..=e).take_while(|vacant| fits(*vacant)).last().unwrap_or(0)
 }
 
 /// Replacements for some slots of a fragment (EC3, EC6), in the order of `wanted`; none where there is no more candidate. An

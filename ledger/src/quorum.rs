@@ -67,6 +67,12 @@ impl Quorum {
         self.write - self.ack
     }
 
+    /// The fewest writable bookies with which every write set of a new ledger has an ack quorum (W0).
+    #[must_use]
+    pub fn bookies_needed(self) -> usize {
+        self.ensemble - self.vacant_max() * self.ensemble / self.write
+    }
+
     /// The slots that hold `entry` (W1): `(entry + i) mod E`, `0 <= i < Qw`.
     pub fn write_set(self, entry: EntryId) -> impl Iterator<Item = Slot> + Clone {
         let start = (entry.0 % self.ensemble as u64) as usize;
@@ -109,6 +115,13 @@ mod tests {
             .prop_flat_map(|e| (Just(e), 1..=e))
             .prop_flat_map(|(e, w)| (Just(e), Just(w), 1..=w))
             .prop_map(|(e, w, a)| Quorum::new(e, w, a).expect("in order"))
+    }
+
+    #[test]
+    fn a_ledger_needs_as_many_bookies_as_leave_no_write_set_short() {
+        let quorums = [(1, 1, 1), (2, 2, 2), (3, 3, 2), (5, 3, 2), (6, 3, 2), (5, 5, 3)];
+        let needed = |(e, w, a)| Quorum::new(e, w, a).expect("in order").bookies_needed();
+        assert_eq!(quorums.map(needed), [1, 2, 2, 4, 4, 3]);
     }
 
     proptest! {
