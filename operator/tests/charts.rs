@@ -225,6 +225,8 @@ fn fields_of_the_kinds_are_in_the_values_schema_as_their_definitions_have_them()
     for part in ["stopped", "clientNamespaces"] {
         values[part] = of_values(&cluster["properties"][part]);
     }
+    // `--set clientNamespaces.NAME=null` removes a namespace.
+    values["clientNamespaces"]["additionalProperties"]["type"] = json!(["object", "null"]);
     values["featureLevelMax"]["minimum"] = json!(0); // the chart's default: no hold
     values["ipFamilies"] = of_values(&cluster["properties"]["ipFamilies"]);
     as_role_values(&mut values["brokers"]);

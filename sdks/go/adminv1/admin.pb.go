@@ -799,8 +799,10 @@ type Topic struct {
 	StandbyMirror string `protobuf:"bytes,21,opt,name=standby_mirror,json=standbyMirror,proto3" json:"standby_mirror,omitempty"`
 	// Only from DescribeTopic: its whole namespace is the standby of another cluster. Since feature level 17.
 	StandbyNamespace bool `protobuf:"varint,22,opt,name=standby_namespace,json=standbyNamespace,proto3" json:"standby_namespace,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Kafka or Pulsar producers have placed its keys by a hash of their own, so keyed publishes of other protocols are refused.
+	CustomKeyPlacement bool `protobuf:"varint,23,opt,name=custom_key_placement,json=customKeyPlacement,proto3" json:"custom_key_placement,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Topic) Reset() {
@@ -892,6 +894,13 @@ func (x *Topic) GetStandbyMirror() string {
 func (x *Topic) GetStandbyNamespace() bool {
 	if x != nil {
 		return x.StandbyNamespace
+	}
+	return false
+}
+
+func (x *Topic) GetCustomKeyPlacement() bool {
+	if x != nil {
+		return x.CustomKeyPlacement
 	}
 	return false
 }
@@ -5923,7 +5932,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\",\n" +
 	"\x16DeleteNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17DeleteNamespaceResponse\"\xfd\x02\n" +
+	"\x17DeleteNamespaceResponse\"\xaf\x03\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12*\n" +
@@ -5933,7 +5942,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x0estrict_publish\x18\x06 \x01(\bR\rstrictPublish\x122\n" +
 	"\x12scheduled_messages\x18\x14 \x01(\x04H\x00R\x11scheduledMessages\x88\x01\x01\x12%\n" +
 	"\x0estandby_mirror\x18\x15 \x01(\tR\rstandbyMirror\x12+\n" +
-	"\x11standby_namespace\x18\x16 \x01(\bR\x10standbyNamespaceB\x15\n" +
+	"\x11standby_namespace\x18\x16 \x01(\bR\x10standbyNamespace\x120\n" +
+	"\x14custom_key_placement\x18\x17 \x01(\bR\x12customKeyPlacementB\x15\n" +
 	"\x13_scheduled_messages\"\x91\x04\n" +
 	"\fSegmentState\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +

@@ -54,6 +54,7 @@ pub(crate) fn topic(topic: &geminga_catalog::Topic) -> Topic {
         strict_publish: topic.kafka.strict_publish,
         scheduled_messages: None,
         standby_namespace: false,
+        custom_key_placement: topic.has_custom_placement(),
         standby_mirror: topic.standby.as_ref().map(|of| of.mirror.clone()).unwrap_or_default(),
     }
 }

@@ -122,7 +122,7 @@ class DeleteNamespaceResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Topic(_message.Message):
-    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish", "scheduled_messages", "standby_mirror", "standby_namespace")
+    __slots__ = ("name", "id", "layout", "created_at_ms", "segments", "strict_publish", "scheduled_messages", "standby_mirror", "standby_namespace", "custom_key_placement")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Topic(_message.Message):
     SCHEDULED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     STANDBY_MIRROR_FIELD_NUMBER: _ClassVar[int]
     STANDBY_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    CUSTOM_KEY_PLACEMENT_FIELD_NUMBER: _ClassVar[int]
     name: str
     id: int
     layout: _common_pb2.Layout
@@ -141,7 +142,8 @@ class Topic(_message.Message):
     scheduled_messages: int
     standby_mirror: str
     standby_namespace: bool
-    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ..., standby_namespace: bool = ...) -> None: ...
+    custom_key_placement: bool
+    def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ..., standby_namespace: bool = ..., custom_key_placement: bool = ...) -> None: ...
 
 class SegmentState(_message.Message):
     __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized", "skipped_offsets", "retained_skipped_offsets")
