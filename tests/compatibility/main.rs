@@ -143,6 +143,12 @@ async fn data_of_a_standalone_with_the_role_operate_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_a_jump_of_its_clock_opens_whole() {
+    let directory = samples::CLOCK.unpacked();
+    compare(&samples::CLOCK, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -114,6 +114,8 @@ pub(crate) const STANDBY: [Sample; 2] =
 pub(crate) const RESERVED: Sample = sample!("dd3cdf6", "reserved");
 /// A grant with the role `operate`.
 pub(crate) const OPERATE: Sample = sample!("5bff03c", "operate");
+/// A message from a clock that was behind, and that clock's jump.
+pub(crate) const CLOCK: Sample = sample!("ad6fe6d", "clock");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
