@@ -354,8 +354,9 @@ async fn a_release_comes_up_in_a_restricted_namespace_is_upgraded_and_leaves_wha
     let template = |object: Value| {
         let mut pod = object["spec"]["template"].clone();
         if object["spec"]["volumeClaimTemplates"].is_array() {
-            pod["spec"]["volumes"] =
-                json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+            let mut volumes = pod["spec"]["volumes"].as_array().cloned().unwrap_or_default();
+            volumes.push(json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}}));
+            pod["spec"]["volumes"] = json!(volumes);
         }
         pod
     };
