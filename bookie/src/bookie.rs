@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use geminga_ledger::bookie_rpc::SharedBookies;
 use geminga_metadata::{LeaseId, LeaseKeeper, keys};
 use geminga_proto::ids::{Incarnation, LedgerId};
 use geminga_runtime::{boxed, random::Random, watch};
@@ -184,6 +185,12 @@ impl Bookie {
     #[must_use]
     pub fn misplaced_count(&self) -> MisplacedCount {
         self.disks[0].common.misplaced.clone()
+    }
+
+    /// Lets garbage collection ask other bookies for their copies (G2), for as long as the caller keeps `peers`. Only the first call
+    /// counts.
+    pub(crate) fn set_peers(&self, peers: &SharedBookies) {
+        self.disks[0].common.peers.get_or_init(|| Arc::downgrade(peers));
     }
 
     /// Stops cleanly: accepts no new requests, answers the accepted ones, deregisters, and writes a checkpoint. Waits at most half

@@ -80,6 +80,8 @@ pub struct BookieConfig {
     pub gc_unnamed_after: Duration,
     /// The largest fraction of ledgers or bytes that one pass drops for a reason other than the state Deleted (G2), 0.0 to 1.0.
     pub gc_share_max: f64,
+    /// The maximum number of ledgers whose holders one pass asks for their copies, if it would exceed that fraction (G2).
+    pub gc_surveys_max: usize,
     /// The time that a start waits for the directory lock and for the metadata store.
     pub start_timeout: Duration,
     /// Starts as a *new* incarnation if the directory is empty or unusable; the old incarnation is revoked and marked as lost (D7).
@@ -161,6 +163,7 @@ impl Default for BookieConfig {
             gc_absent_after: Duration::from_secs(3600),
             gc_unnamed_after: Duration::from_secs(24 * 3600),
             gc_share_max: 0.2,
+            gc_surveys_max: 1_000,
             start_timeout: Duration::from_secs(30),
             take_new_incarnation: false,
             disk_lost_after: Duration::from_secs(120),

@@ -3,10 +3,11 @@
 //!
 //! ```text
 //! Deleted, and the newest backup knows it or is old --------------------> tombstone, at once
-//! absent, twice, 1 h apart -------------------------+--> G2: modest? -> tombstone
-//! Closed, 24 h unnamed, unlisted --> mark leaving --+--> read again --> fenced set, or un-mark
+//! absent, twice, 1 h apart --------> G2: modest? -----------------------> tombstone
+//! Closed, 24 h unnamed, unlisted --> G2: modest, or shown by holders? --> mark leaving, read again --> fenced set, or un-mark
 //! ```
 
+mod limit;
 mod news;
 
 use std::{
@@ -25,7 +26,7 @@ use tokio::{sync::oneshot, time::Instant};
 use self::news::News;
 use crate::{
     fencing::DiskLevel,
-    gc_judge::{Found, Limits, Memory, Verdict, has_left, is_modest},
+    gc_judge::{Found, Limits, Memory, Verdict, has_left},
     journal::queue::Item,
     state::{BookieState, INTERNAL_TIMEOUT, until},
     store_revision,
@@ -209,23 +210,8 @@ pub(crate) async fn pass(
     {
         let core = shared.core();
         memory.retain(|ledger| core.ledgers.has(ledger));
-        let bytes = |ledger: &LedgerId| core.ledgers.bytes(*ledger);
-        let all = || core.ledgers.ids().fold((0, 0), |all, id| (all.0 + 1, all.1 + bytes(&id)));
-        // Spreading over nodes may take a third of a bookie's ledgers within a minute (A5).
-        let doubtful = ripe.iter().filter(|(ledger, _)| !memory.has_seen_move(*ledger));
-        let going = (doubtful.clone().count(), doubtful.map(|(ledger, _)| bytes(ledger)).sum());
-        if going.0 > 0 && !is_modest(going, all(), limits.share_max) {
-            shared.metrics.gc_refused.inc();
-            tracing::error!(
-                bookie_id = shared.config.id,
-                ledgers = going.0,
-                bytes = going.1,
-                "gc stops: too much of what is stored would be dropped at once"
-            );
-            return Ok(dropped);
-        }
     }
-    for (ledger, verdict) in ripe {
+    for (ledger, verdict) in limit::permitted(shared, ripe, limits.share_max, &mut memory).await? {
         let gone = match verdict {
             Verdict::Absent => {
                 drop_deleted(shared, ledger, Instant::now() + INTERNAL_TIMEOUT).await
@@ -301,7 +287,6 @@ async fn read(
         ));
     }
     memory.highest = revision;
-    memory.first.get_or_insert(revision);
     shared.store_seen.fetch_max(revision.0, Ordering::Relaxed);
     let backup = found[1].as_ref().and_then(newest_backup);
     memory.backup = backup.map(|backup| Revision(backup.revision));

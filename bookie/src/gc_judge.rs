@@ -38,8 +38,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Memory {
     /// The highest revision of the store that this process knows (G3).
     pub(crate) highest: Revision,
-    /// The revision of this process's first read.
-    pub(crate) first: Option<Revision>,
+    /// The last ledger whose holders were asked for their copies (G2). The next pass continues after it.
+    pub(crate) surveyed: Option<LedgerId>,
     /// The revision of the newest backup, or none if there is no backup.
     pub(crate) backup: Option<Revision>,
     absent: BTreeMap<LedgerId, Instant>,
@@ -97,11 +97,6 @@ impl Memory {
         } else {
             Verdict::Keep
         }
-    }
-
-    /// Whether the ledger moved away by a change that this process has lived through. No older store can explain that (G2).
-    pub(crate) fn has_seen_move(&self, ledger: LedgerId) -> bool {
-        self.unnamed.get(&ledger).zip(self.first).is_some_and(|(known, first)| known.1 > first)
     }
 
     /// Ledgers whose waiting period is still running.

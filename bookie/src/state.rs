@@ -14,7 +14,7 @@ use std::{
 };
 
 use geminga_ledger::{
-    bookie_rpc::{AddAnswer, AddReply, Unknown},
+    bookie_rpc::{AddAnswer, AddReply, Bookies, Unknown},
     ensemble::BookieHealth,
 };
 use geminga_metadata::{ChangeCounter, SharedStore};
@@ -187,6 +187,8 @@ pub(crate) struct Common {
     /// Wakes the registration's task when the status that it publishes has changed.
     pub(crate) status_wake: Notify,
     pub(crate) misplaced: MisplacedCount,
+    /// The other bookies (G2). Weak, because in one process they lead back to this one.
+    pub(crate) peers: OnceLock<Weak<dyn Bookies>>,
     pub(crate) failure: watch::Sender<Option<String>>,
     /// The disk whose failure ended the bookie.
     pub(crate) failed_disk: OnceLock<usize>,
@@ -199,6 +201,7 @@ impl Default for Common {
         Self {
             status_wake: Notify::new(),
             misplaced: MisplacedCount::default(),
+            peers: OnceLock::new(),
             failure: watch::Sender::new(None),
             failed_disk: OnceLock::new(),
             ended: AtomicBool::new(false),

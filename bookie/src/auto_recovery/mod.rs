@@ -51,7 +51,7 @@ use geminga_proto::{
 use geminga_runtime::{clock::SharedClock, random::Random, tasks::Tasks};
 use prost::Message;
 
-pub(crate) use self::other_copies::reason_to_keep;
+pub(crate) use self::other_copies::{held_elsewhere, reason_to_keep};
 pub use self::{config::AutoRecoveryConfig, spreading::MisplacedCount};
 use crate::{journal::format::Bound, metrics::AutoRecoveryMetrics};
 

@@ -1,11 +1,40 @@
-//! Finds out whether other bookies have a bookie's entries, before it gives up its copies (D17).
+//! Finds out whether other bookies have a bookie's entries, before it gives up its copies (D17, G2).
+
+use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use geminga_ledger::{LedgerMetadata, Versioned, bookie_rpc::SharedBookies, metadata::LedgerState};
 use geminga_metadata::{SharedStore, StoreError};
-use geminga_proto::ids::{Incarnation, LedgerId, Slot};
+use geminga_proto::ids::{EntryId, Incarnation, LedgerId, Slot};
 
 use super::{AutoRecoveryConfig, plan, repair, scan, view::View};
+use crate::gc_judge::has_left;
+
+/// Those of `ledgers` that are Closed without naming `own`, and whose holders all show every entry of their slots (G2). `highest`
+/// gives the last entry that `own` has. If that is beyond a ledger's end, the record may be from an older store.
+pub(crate) async fn held_elsewhere(
+    store: &SharedStore,
+    bookies: &SharedBookies,
+    own: Incarnation,
+    ledgers: &[LedgerId],
+    highest: impl Fn(LedgerId) -> Option<EntryId>,
+) -> Result<Vec<LedgerId>, StoreError> {
+    let found = scan::some(store, ledgers).await?;
+    let mut checks = Vec::new();
+    for ledger in found.iter().flatten() {
+        let metadata = &ledger.value;
+        if has_left(metadata, own) && highest(metadata.id) <= metadata.last() {
+            checks.push(async move { is_whole(bookies, metadata).await.then_some(metadata.id) });
+        }
+    }
+    Ok(join_all(checks).await.into_iter().flatten().collect())
+}
+
+async fn is_whole(bookies: &SharedBookies, metadata: &LedgerMetadata) -> bool {
+    let (finals, timeout) = (plan::parts(metadata), AutoRecoveryConfig::default().rpc_timeout);
+    let lists = repair::survey(bookies, timeout, metadata.id, &finals, |_| true).await;
+    plan::plan(metadata.quorum, &finals, &lists, &BTreeSet::new()).is_complete()
+}
 
 /// The reason for `own` to keep its copies of the ledgers that `is_affected` selects. None if working bookies have every entry.
 ///

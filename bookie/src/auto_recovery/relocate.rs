@@ -29,7 +29,8 @@ use crate::throttle::Throttle;
 /// Moves one copy of each final fragment that this improves, under the lock that was created at `lock`. True if a copy has moved.
 ///
 /// # Errors
-/// [`StoreError`]; each slot has its old or its new holder.
+/// [`StoreError`]; each slot has its old or its new holder. A new one may be unchecked, so the caller must [`list`] the ledger
+/// before it gives up the lock.
 pub(crate) async fn relocate(
     parts: &AutoRecoveryParts,
     throttle: &mut Throttle,
@@ -57,8 +58,8 @@ pub(crate) async fn relocate(
     if !lacking.is_complete() {
         return Ok(false);
     }
-    let (guard, held, mut has_moved) =
-        ((keys::replication_lock(id), lock), &EntrySet::default(), false);
+    let (guard, held) = ((keys::replication_lock(id), lock), &EntrySet::default());
+    let (mut may_have_moved, mut has_moved) = (false, false);
     for (task, to) in moves {
         let part = &finals[task.part];
         let source = (task.part, part);
@@ -74,6 +75,7 @@ pub(crate) async fn relocate(
             );
             break;
         }
+        may_have_moved = true; // whatever the CAS returns, an unanswered attempt may have committed
         if !matches!(swap(parts, &mut ledger, &guard, part, task, to).await?, Done::Yes) {
             break;
         }
@@ -82,7 +84,10 @@ pub(crate) async fn relocate(
         has_moved = true;
     }
     // A target that lost data before the CAS was not yet named when the auditor looked for its ledgers (D8).
-    if has_moved && !check(parts, &ledger.value).await.1.is_complete() {
+    if may_have_moved
+        && let Some(now) = scan::some(&parts.store, &[id]).await?.pop().flatten()
+        && !check(parts, &now.value).await.1.is_complete()
+    {
         list(parts, id, "a copy was not shown complete after a move").await?;
     }
     Ok(has_moved)
@@ -97,7 +102,12 @@ async fn check(parts: &AutoRecoveryParts, metadata: &LedgerMetadata) -> (Lists, 
     (lists, plan)
 }
 
-async fn list(parts: &AutoRecoveryParts, id: LedgerId, reason: &str) -> Result<(), StoreError> {
+/// Lists the ledger, so that a repair checks and completes its copies (A2).
+pub(super) async fn list(
+    parts: &AutoRecoveryParts,
+    id: LedgerId,
+    reason: &str,
+) -> Result<(), StoreError> {
     let AutoRecoveryParts { store, clock, config, metrics, .. } = parts;
     let listed = listing::list(store, clock, &[id], reason, config.listing_pause).await?;
     metrics.listed_by_audit.inc_by(listed);

@@ -1,5 +1,5 @@
 //! The replicator: repairs this bookie's share of the listed ledgers (A2-A4). Each bookie repairs one at a time, under a lock that
-//! only avoids duplicate work. While no ledger is listed, the auditor's replicator moves copies off nodes that have two (A5).
+//! only avoids duplicate work. While no repair is under way, the auditor's replicator moves copies off nodes that have two (A5).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     AutoRecoveryParts,
-    relocate::relocate,
+    relocate::{list, relocate},
     repair::{Bookies, Repaired, repair},
     shares::Share,
     spreading::OfferedMoves,
@@ -34,6 +34,8 @@ const ABSENCE_INTERVALS: u32 = 60;
 const MOVE_PAUSE: Duration = Duration::from_millis(50);
 /// A ledger that could not be moved is left alone for this many scan intervals.
 const MOVE_RETRY_INTERVALS: u32 = 10;
+/// Listed ledgers stop holding up moves when none has come or gone for this many scan intervals.
+const STUCK_INTERVALS: u32 = 10;
 
 /// State of the replicator's task. It may be lost with the process.
 pub(crate) struct Replicator {
@@ -57,6 +59,10 @@ pub(crate) struct Replicator {
     unmoved: BTreeMap<LedgerId, Instant>,
     /// The ledger whose lock a failed move may have left behind. That lock would keep other bookies from repairing it.
     maybe_locked: Option<LedgerId>,
+    /// The ledger whose move failed, and may have left a new holder unchecked. It stays locked until it is listed.
+    unchecked: Option<LedgerId>,
+    /// The number of listings and the time of the newest, which show any change, and the time since which they are the same.
+    backlog: ((usize, Option<Instant>), Instant),
 }
 
 /// The time of a ledger's next retry, and the number of its retries so far.
@@ -82,6 +88,8 @@ impl Replicator {
             moves,
             unmoved: BTreeMap::new(),
             maybe_locked: None,
+            unchecked: None,
+            backlog: ((0, None), Instant::now()),
         }
     }
 
@@ -99,15 +107,16 @@ impl Replicator {
         }
     }
 
-    /// Carries out offered moves until `until`, while no ledger is under-replicated.
+    /// Carries out offered moves until `until`, unless ledgers are being repaired.
     async fn move_copies(&mut self, until: Instant) {
         self.unmoved.retain(|_, retry_at| Instant::now() < *retry_at);
+        let may_move = !self.is_repair_under_way();
         while self.release_leftover().await.is_ok()
+            && may_move
             && Instant::now() < until
             && let Some((ledger, bookies)) = self.moves.take()
-            && self.listings.all().is_empty()
         {
-            if self.unmoved.contains_key(&ledger) {
+            if self.unmoved.contains_key(&ledger) || self.listings.has(ledger) {
                 continue;
             }
             let moved = self.move_locked(ledger, &bookies).await.inspect_err(|error| {
@@ -122,7 +131,23 @@ impl Replicator {
         }
     }
 
+    /// Whether ledgers are listed, and one has lately been listed or repaired by any bookie. Others may stay listed for ever (A4).
+    fn is_repair_under_way(&mut self) -> bool {
+        let listed = self.listings.all();
+        let summary = (listed.len(), listed.iter().map(|listing| listing.since).max());
+        if summary != self.backlog.0 {
+            self.backlog = (summary, Instant::now());
+        }
+        let stuck_after = self.parts.config.scan_interval * STUCK_INTERVALS;
+        !listed.is_empty() && self.backlog.1.elapsed() < stuck_after
+    }
+
+    /// Lists and then unlocks the ledger of a failed move.
     async fn release_leftover(&mut self) -> Result<(), StoreError> {
+        if let Some(ledger) = self.unchecked {
+            list(&self.parts, ledger, "a move has failed").await?;
+            self.unchecked = None;
+        }
         if let Some(ledger) = self.maybe_locked
             && let Some(lock) = self.lock(ledger).await?
         {
@@ -140,8 +165,9 @@ impl Replicator {
     ) -> Result<bool, StoreError> {
         let Some(lock) = self.lock(ledger).await? else { return Ok(false) };
         let result = relocate(&self.parts, &mut self.throttle, ledger, lock, bookies).await;
+        let has_moved = result.inspect_err(|_| self.unchecked = Some(ledger))?;
         self.unlock(ledger, lock).await?;
-        result
+        Ok(has_moved)
     }
 
     /// Works on the ledgers that are due. It stops at `until`, after one attempt at least, so that the next pass sees new

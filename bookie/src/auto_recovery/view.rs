@@ -10,7 +10,7 @@ use geminga_metadata::{
     Cluster, Key, KeyValue, RangeRequest, Revision, SharedStore, StoreError,
     keys::{self, ParsedKey},
 };
-use geminga_proto::{ids::Incarnation, storage::v1 as wire};
+use geminga_proto::{Feature, ids::Incarnation, storage::v1 as wire};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -19,8 +19,6 @@ use crate::newer::Newer;
 
 /// The newest format of these values that this version knows.
 const FORMAT: u32 = 1;
-/// The feature level of the first version whose GC looks at a ledger's lock.
-const HONORS_LOCKS_LEVEL: u32 = 18;
 /// A replicator reuses registrations and cookies for this long per registered bookie, so that it reads the same number of keys per
 /// second in a cluster of any size.
 const REUSED_PER_BOOKIE: Duration = Duration::from_millis(500);
@@ -139,7 +137,7 @@ impl View {
             Some(ParsedKey::Available(bookie)) => {
                 let value = wire::Available::decode(&item.value[..]).unwrap_or_default();
                 known(value.format)?;
-                let honors_locks = value.feature_level >= HONORS_LOCKS_LEVEL;
+                let honors_locks = value.feature_level >= Feature::LockedCopies.level();
                 if let Some(available) = Available::from_key_value(item) {
                     self.registered
                         .insert(available.incarnation, Registered { available, honors_locks });

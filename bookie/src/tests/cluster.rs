@@ -6,7 +6,7 @@ use bytes::Bytes;
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, LedgerMetadata,
     LedgerOwner, LedgerWriter, Quorum, Versioned,
-    bookie_rpc::{BookieRpc, EntryRange, ListAnswer, loopback::Loopback},
+    bookie_rpc::{BookieRpc, EntryRange, ListAnswer, SharedBookies, loopback::Loopback},
     entry::Payload,
 };
 use geminga_metadata::{
@@ -89,10 +89,12 @@ impl Cluster {
         let tasks = Tasks::new(format!("auto-recovery b{number}"));
         let metrics = AutoRecoveryMetrics::default();
         let random = self.random.fork();
+        let bookies: SharedBookies = Arc::new(self.loopback.clone());
+        bookie.set_peers(&bookies);
         AutoRecoveryParts {
             store: self.counted.clone(),
             client: client(&self.store, &self.loopback, &random, &tasks),
-            bookies: Arc::new(self.loopback.clone()),
+            bookies,
             clock: Arc::new(ManualClock::new(Timestamp(1_000))),
             instance: random.uuid(),
             random,

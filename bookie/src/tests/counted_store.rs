@@ -1,4 +1,4 @@
-//! A metadata store for auto-recovery tests that counts transactions and the keys read.
+//! A metadata store for auto-recovery tests that counts transactions and the keys read, and whose answers a test can change.
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +7,18 @@ use std::{
 };
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use geminga_metadata::{
     Key, KeyValue, LeaseId, MemoryStore, MetadataStore, Page, RangeRequest, Revision, StoreError,
     Txn, TxnOutcome, Watch, keys,
 };
 use parking_lot::Mutex;
 
-#[derive(Debug)]
+/// Runs a transaction in the place of the store.
+pub(super) type OnTxn =
+    Box<dyn FnMut(Txn) -> BoxFuture<'static, Result<TxnOutcome, StoreError>> + Send>;
+
 pub(super) struct CountedStore {
     store: MemoryStore,
     /// Keys read, by the part before their first slash.
@@ -23,6 +28,15 @@ pub(super) struct CountedStore {
     pub(super) txn_ms: AtomicU64,
     /// New ledger watches succeed but report nothing.
     pub(super) is_mute: AtomicBool,
+    pub(super) on_txn: Mutex<Option<OnTxn>>,
+    /// Values that range reads return instead of the stored ones.
+    pub(super) replaced: Mutex<BTreeMap<Key, Bytes>>,
+}
+
+impl std::fmt::Debug for CountedStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("CountedStore")
+    }
 }
 
 impl CountedStore {
@@ -33,6 +47,8 @@ impl CountedStore {
             txns: 0.into(),
             txn_ms: 0.into(),
             is_mute: false.into(),
+            on_txn: Mutex::default(),
+            replaced: Mutex::default(),
         }
     }
 
@@ -73,8 +89,13 @@ impl MetadataStore for CountedStore {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<Page, StoreError> {
-        let page = self.store.range(request).await?;
-        page.items.iter().for_each(|item| self.count(&item.key));
+        let mut page = self.store.range(request).await?;
+        for item in &mut page.items {
+            self.count(&item.key);
+            if let Some(value) = self.replaced.lock().get(&item.key) {
+                item.value = value.clone();
+            }
+        }
         Ok(page)
     }
 
@@ -84,7 +105,11 @@ impl MetadataStore for CountedStore {
         if !takes.is_zero() {
             tokio::time::sleep(takes).await;
         }
-        self.store.txn(txn).await
+        let instead = self.on_txn.lock().as_mut().map(|on_txn| on_txn(txn.clone()));
+        match instead {
+            Some(outcome) => outcome.await,
+            None => self.store.txn(txn).await,
+        }
     }
 
     async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, StoreError> {

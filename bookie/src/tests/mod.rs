@@ -24,6 +24,7 @@ mod lost_disks;
 mod maintenance;
 mod maintenance_faults;
 mod meanwhile;
+mod moves;
 mod newer;
 mod nodes;
 mod readiness;

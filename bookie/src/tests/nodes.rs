@@ -2,13 +2,17 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
+use geminga_ledger::metadata::LedgerState;
 use geminga_metadata::keys;
-use geminga_proto::{ids::LedgerId, storage::v1 as wire};
+use geminga_proto::{
+    ids::{EntryId, LedgerId},
+    storage::v1 as wire,
+};
 use prost::Message;
 
 use super::{cluster::*, harness::World};
 
-const LEDGERS: RangeInclusive<u64> = 1..=20;
+pub(super) const LEDGERS: RangeInclusive<u64> = 1..=20;
 
 /// Restarts the bookies from `first` on, each on its node.
 async fn name_nodes(cluster: &mut Cluster, first: u32, nodes: &[&str]) {
@@ -20,7 +24,7 @@ async fn name_nodes(cluster: &mut Cluster, first: u32, nodes: &[&str]) {
     }
 }
 
-async fn add_on(cluster: &mut Cluster, bookie: u32, node: &str) {
+pub(super) async fn add_on(cluster: &mut Cluster, bookie: u32, node: &str) {
     let mut world = World::new(u64::from(bookie) + 100);
     node.clone_into(&mut world.config.node);
     cluster.add_in(bookie, world).await;
@@ -36,7 +40,7 @@ async fn with_ledgers(bookies: u32) -> Cluster {
     cluster
 }
 
-async fn all_are_whole(cluster: &Cluster) -> bool {
+pub(super) async fn all_are_whole(cluster: &Cluster) -> bool {
     for ledger in LEDGERS {
         if !cluster.is_whole(ledger).await {
             return false;
@@ -46,7 +50,7 @@ async fn all_are_whole(cluster: &Cluster) -> bool {
 }
 
 /// The number of ledgers on fewer than three nodes, by their metadata.
-async fn misplaced(cluster: &Cluster) -> u64 {
+pub(super) async fn misplaced(cluster: &Cluster) -> u64 {
     let mut count = 0;
     for ledger in LEDGERS {
         let holders = cluster.holders(ledger).await;
@@ -66,7 +70,7 @@ async fn published(cluster: &Cluster) -> u64 {
     sum
 }
 
-fn total(cluster: &Cluster, of: impl Fn(&crate::AutoRecoveryMetrics) -> u64) -> u64 {
+pub(super) fn total(cluster: &Cluster, of: impl Fn(&crate::AutoRecoveryMetrics) -> u64) -> u64 {
     cluster.nodes.values().map(|node| of(&node.metrics)).sum()
 }
 
@@ -138,7 +142,7 @@ async fn a_bookie_that_moves_beside_another_costs_one_scan_and_its_ledgers_come_
 }
 
 /// Three bookies on two nodes, and every ledger on all of them.
-async fn on_two_nodes() -> Cluster {
+pub(super) async fn on_two_nodes() -> Cluster {
     let mut cluster = with_ledgers(3).await;
     name_nodes(&mut cluster, 1, &["x", "x", "y"]).await;
     eventually!(120, published(&cluster).await == 20);
@@ -166,6 +170,24 @@ async fn no_copy_moves_while_a_ledger_is_under_replicated_or_auto_recovery_is_pa
     assert_eq!(misplaced(&cluster).await, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_ledger_that_stays_listed_holds_up_moves_only_until_repairs_have_come_to_rest() {
+    let mut cluster = on_two_nodes().await;
+    cluster.put(keys::owner(SEGMENT.bundle(bundles(&cluster).await)), Vec::new()).await;
+    let listing = wire::UnderReplicated { format: 1, ..Default::default() };
+    for ledger in [98, 99] {
+        cluster.create_only(ledger).await;
+        cluster.put(keys::under_replicated(LedgerId(ledger)), listing.encode_to_vec()).await;
+    }
+    add_on(&mut cluster, 4, "z").await;
+    pass(400).await;
+    cluster.delete(keys::under_replicated(LedgerId(98))).await;
+    pass(400).await;
+    assert_eq!(misplaced(&cluster).await, 20, "repairs make progress");
+    eventually!(300, misplaced(&cluster).await == 0);
+    assert!(cluster.is_listed(99).await && all_are_whole(&cluster).await);
+}
+
 async fn bundles(cluster: &Cluster) -> u32 {
     let value = cluster.value(&keys::cluster()).await.expect("it is there");
     geminga_metadata::Cluster::decode(&value).expect("valid").bundles
@@ -187,10 +209,11 @@ async fn no_slot_goes_to_a_bookie_that_takes_no_copy_and_it_is_tried_again_later
     assert!(all_are_whole(&cluster).await);
 }
 
-/// Moves a good part of bookie 1's ledgers away, and returns those. It may drop them after ten minutes.
+/// Moves a good part of bookie 1's ledgers away, and returns those. It may drop them after ten minutes, two in each pass.
 async fn move_off_the_first(cluster: &mut Cluster) -> Vec<LedgerId> {
     let config = &mut cluster.nodes.get_mut(&1).expect("known").world.config;
     config.gc_unnamed_after = std::time::Duration::from_secs(600);
+    config.gc_surveys_max = 2;
     name_nodes(cluster, 1, &["x"]).await;
     pass(120).await;
     add_on(cluster, 4, "z").await;
@@ -214,7 +237,7 @@ async fn the_old_copies_are_dropped_without_an_alarm_except_while_their_ledger_i
     let mut cluster = on_two_nodes().await;
     let left = move_off_the_first(&mut cluster).await;
     cluster.put(keys::replication_lock(left[0]), b"b2".to_vec()).await;
-    eventually!(900, left[1..].iter().all(|ledger| !first_has(&cluster, *ledger)));
+    eventually!(1_200, left[1..].iter().all(|ledger| !first_has(&cluster, *ledger)));
     pass(300).await;
     assert!(first_has(&cluster, left[0]));
     cluster.delete(keys::replication_lock(left[0])).await;
@@ -223,10 +246,64 @@ async fn the_old_copies_are_dropped_without_an_alarm_except_while_their_ledger_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_has_not_seen_the_moves_does_not_drop_that_many_copies() {
+async fn after_a_restart_the_old_copies_are_dropped_a_few_at_a_time_without_an_alarm() {
     let mut cluster = on_two_nodes().await;
     let left = move_off_the_first(&mut cluster).await;
     name_nodes(&mut cluster, 1, &["x"]).await;
-    eventually!(900, cluster.nodes[&1].world.metrics.gc_refused.get() > 0);
+    let kept = || left.iter().filter(|ledger| first_has(&cluster, **ledger)).count();
+    eventually!(900, kept() < left.len());
+    assert_eq!(kept(), left.len() - 2, "{left:?}");
+    eventually!(900, kept() == 0);
+    assert_eq!(cluster.nodes[&1].world.metrics.gc_refused.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn that_many_old_copies_are_kept_with_an_alarm_until_the_new_holder_shows_its_own() {
+    let mut cluster = on_two_nodes().await;
+    let left = move_off_the_first(&mut cluster).await;
+    cluster.loopback.detach(cluster.incarnation(4));
+    pass(1_800).await;
+    assert!(cluster.nodes[&1].world.metrics.gc_refused.get() > 0);
     assert!(left.iter().all(|ledger| first_has(&cluster, *ledger)));
+    let bookie = cluster.nodes[&4].bookie.clone();
+    cluster.loopback.attach(bookie.incarnation(), std::sync::Arc::new(bookie));
+    eventually!(900, left.iter().all(|ledger| !first_has(&cluster, *ledger)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_name_a_bookie_without_the_entries_do_not_drop_that_many_copies() {
+    let mut cluster = with_ledgers(3).await;
+    cluster.put(keys::auto_recovery_pause(), Vec::new()).await;
+    let config = &mut cluster.nodes.get_mut(&1).expect("known").world.config;
+    config.gc_unnamed_after = std::time::Duration::from_secs(600);
+    name_nodes(&mut cluster, 1, &[""]).await;
+    cluster.add(4).await;
+    pass(120).await;
+    for ledger in LEDGERS {
+        let mut metadata = cluster.metadata(ledger).await;
+        let mut slots = metadata.fragments[0].slots.iter_mut();
+        let own = slots.find(|slot| **slot == Some(cluster.incarnation(1))).expect("it is named");
+        *own = Some(cluster.incarnation(4));
+        cluster.put(keys::ledger(LedgerId(ledger)), metadata.encode().to_vec()).await;
+    }
+    pass(1_800).await;
+    assert!(cluster.nodes[&1].world.metrics.gc_refused.get() > 0);
+    assert!(LEDGERS.map(LedgerId).all(|ledger| first_has(&cluster, ledger)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_that_are_longer_than_their_records_are_kept_and_do_not_hold_up_the_others() {
+    let mut cluster = on_two_nodes().await;
+    let left = move_off_the_first(&mut cluster).await;
+    let (intact, shortened) = left.split_last().expect("there are some");
+    for ledger in shortened {
+        let mut metadata = cluster.metadata(ledger.0).await;
+        metadata.state = LedgerState::Closed { last: Some(EntryId(8)), length: 63 };
+        cluster.put(keys::ledger(*ledger), metadata.encode().to_vec()).await;
+    }
+    name_nodes(&mut cluster, 1, &["x"]).await;
+    pass(1_800).await;
+    assert!(cluster.nodes[&1].world.metrics.gc_refused.get() > 0);
+    assert!(shortened.iter().all(|ledger| first_has(&cluster, *ledger)));
+    assert!(!first_has(&cluster, *intact));
 }

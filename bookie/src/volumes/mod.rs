@@ -122,6 +122,7 @@ impl VolumeSet {
             Ok(bookie) => {
                 self.config.take_new_incarnation = false; // the operator has asked for one start
                 self.kept = None;
+                bookie.set_peers(&self.bookies);
                 Ok(bookie)
             }
             Err(StartError::OnDisk { disk, source }) if self.may_substitute => {
