@@ -113,9 +113,9 @@ pub fn bookie(command: BookieCommand, global: &Global) -> RunningCommand<'_> {
                     "state",
                     "address",
                     "zone",
-                    "node",
                     "disk_free_bytes",
                     "drain",
+                    "node",
                 ];
                 output::list(global.output, &columns, rows)
             }
@@ -309,13 +309,13 @@ pub(crate) fn bookie_row(bookie: &pb::Bookie, format: Format) -> Value {
         "state": state,
         "address": bookie.address,
         "zone": bookie.zone,
-        "node": bookie.node,
         "disk_free_bytes": bookie.disk_free_bytes,
         "disk_total_bytes": bookie.disk_total_bytes,
         "disk_slow": bookie.disk_slow,
         "disk_stalled": bookie.disk_stalled,
         "version": bookie.version,
         "drain": drain,
+        "node": bookie.node,
     })
 }
 

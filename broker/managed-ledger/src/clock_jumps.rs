@@ -45,9 +45,10 @@ async fn store(resources: &Resources, jump: Jump) -> Result<(), StoreError> {
     }
     let once = async {
         let mut stored = resources.stored_jump.lock().await;
-        if !stored.is_some_and(|stored| stored.resembles(jump)) {
-            merge(&resources.store, jump).await?;
-            *stored = Some(jump);
+        let (own, round) = (stored.map(|(own, _)| own), resources.time.stamp_round());
+        if !stored.is_some_and(|(own, then)| own.covers(jump, round != then)) {
+            merge(&resources.store, jump, own).await?;
+            *stored = Some((jump.merged_after(own, own), round));
             tracing::info!(gained_ms = jump.gained_ms, "jump of the clock stored for all brokers");
         }
         Ok(())
@@ -57,10 +58,11 @@ async fn store(resources: &Resources, jump: Jump) -> Result<(), StoreError> {
 }
 
 /// An attempt without an answer may be repeated, since a merge only adds doubt.
-async fn merge(store: &SharedStore, jump: Jump) -> Result<(), StoreError> {
+async fn merge(store: &SharedStore, jump: Jump, own: Option<Jump>) -> Result<(), StoreError> {
     loop {
         let (_, found) = store.get(&keys::clock()).await?;
-        let merged = jump.merged_into(found.as_ref().and_then(|found| Jump::decode(&found.value)));
+        let stored = found.as_ref().and_then(|found| Jump::decode(&found.value));
+        let merged = jump.merged_after(own, stored);
         let unchanged = match found {
             Some(found) => Compare::ModRevision(found.key, found.mod_revision),
             None => Compare::Absent(keys::clock()),

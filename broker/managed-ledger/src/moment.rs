@@ -162,6 +162,8 @@ pub struct Timekeeper {
     steady_lead_ms: AtomicI64,
     /// The history knows of a message that was stamped since the last change.
     has_stamped: AtomicBool,
+    /// Grows with the first message that is stamped after each reading of it.
+    stamp_rounds: AtomicU64,
     changes: AtomicU64,
 }
 
@@ -178,6 +180,7 @@ impl Timekeeper {
             history: GlobalMutex::new(History::new(lead_ms, since)),
             steady_lead_ms: AtomicI64::new(lead_ms),
             has_stamped: AtomicBool::new(false),
+            stamp_rounds: AtomicU64::new(0),
             changes: AtomicU64::new(0),
         }
     }
@@ -217,7 +220,15 @@ impl Timekeeper {
             let mut history = self.history.lock();
             history.note_stamp(lead_ms(now_ms, self.passed()));
             self.has_stamped.store(true, Relaxed);
+            self.stamp_rounds.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Two calls return the same number unless a message was stamped between them.
+    pub(crate) fn stamp_round(&self) -> u64 {
+        let _history = self.history.lock();
+        self.has_stamped.store(false, Relaxed);
+        self.stamp_rounds.load(Relaxed)
     }
 
     /// The jump that makes this process's messages look too old, while it is in doubt.

@@ -93,8 +93,8 @@ geminga_runtime::thread_safe! {
         /// The rows of index ledgers, by ledger id.
         pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
         pub(crate) time: Timekeeper,
-        /// The last jump of its own clock that this broker has stored. It is locked while one is stored.
-        pub(crate) stored_jump: Mutex<Option<Jump>>,
+        /// The jumps of its own clock that this broker has stored, with the [`Timekeeper::stamp_round`] then. It is locked while one is stored.
+        pub(crate) stored_jump: Mutex<Option<(Jump, u64)>>,
         pub(crate) sweeper: Sweeper,
         /// Each segment that takes a part of `due_times_bytes` holds a clone.
         pub(crate) due_times_users: Arc<()>,

@@ -18,30 +18,47 @@ impl StoredBatch {
             PayloadFormat::Native => {
                 stored.max(PAYLOAD_BYTES_MAX.min(self.header.uncompressed_size as usize))
             }
-            PayloadFormat::KafkaV2 => {
-                kafka::Batch::of(&self.payload).map_or(stored, kafka::Batch::decoded_bytes)
-            }
+            PayloadFormat::KafkaV2 => kafka::Batch::of(&self.payload)
+                .map_or(stored, |batch| batch.decoded_bytes(kafka::INFLATED_BYTES_MAX)),
             PayloadFormat::Pulsar => Frame::of(&self.payload).map_or(stored, Frame::decoded_bytes),
             PayloadFormat::Unspecified => stored,
         }
     }
 
-    /// Its [size](Self::decoded_bytes), if [`crate::as_native`] decodes it for a reader that also takes this format.
-    #[inline]
+    /// Its [size](Self::decoded_bytes), unless finding that takes decompressing more than `work_bytes_max`.
     #[must_use]
-    pub fn bytes_to_convert(&self, taken: PayloadFormat) -> Option<usize> {
-        self.needs_conversion(taken).then(|| self.decoded_bytes())
+    pub fn decoded_bytes_within(&self, work_bytes_max: usize) -> Option<usize> {
+        let Some(batch) = self.compressed_kafka() else { return Some(self.decoded_bytes()) };
+        Some(batch.decoded_bytes(work_bytes_max + 1)).filter(|bytes| *bytes <= work_bytes_max)
     }
 
-    /// Its [size](Self::decoded_bytes), if [`kafka::as_kafka`] decodes it.
+    /// Whether its [size](Self::decoded_bytes) is known without decompressing it.
+    #[must_use]
+    pub fn declares_size(&self) -> bool {
+        self.compressed_kafka().is_none()
+    }
+
+    /// A batch that [declares no size](Self::declares_size), without its compression; none beyond `bytes_max`, or if it is damaged.
+    #[must_use]
+    pub fn decompressed_within(&self, bytes_max: usize) -> Option<Self> {
+        let payload = self.compressed_kafka()?.decompressed_within(bytes_max)?;
+        Some(Self { base_offset: self.base_offset, header: self.header.clone(), payload })
+    }
+
+    fn compressed_kafka(&self) -> Option<kafka::Batch<'_>> {
+        (self.header.format() == PayloadFormat::KafkaV2).then_some(())?;
+        kafka::Batch::of(&self.payload).ok().filter(|batch| batch.codec() != 0)
+    }
+
+    /// Whether [`kafka::as_kafka`] decodes it.
     #[inline]
     #[must_use]
-    pub fn bytes_to_convert_to_kafka(&self) -> Option<usize> {
+    pub fn needs_conversion_to_kafka(&self) -> bool {
         let has_all = |batch: kafka::Batch<'_>| self.messages() == u64::from(batch.count());
         let is_unchanged = self.header.format() == PayloadFormat::KafkaV2
             && (self.header.kept_runs.is_empty()
                 || kafka::Batch::of(&self.payload).is_ok_and(has_all));
-        (!is_unchanged && self.is_for(None)).then(|| self.decoded_bytes())
+        !is_unchanged && self.is_for(None)
     }
 }
 
@@ -106,9 +123,8 @@ mod tests {
     fn a_compressed_pulsar_message_counts_with_the_size_that_its_readers_get() {
         let batch = compressed(1 << 20);
         assert!(batch.payload.len() < 1_000);
-        assert_eq!(batch.bytes_to_convert_to_kafka(), Some(1 << 20));
-        assert_eq!(batch.bytes_to_convert(PayloadFormat::Native), Some(1 << 20));
-        assert_eq!(batch.bytes_to_convert(PayloadFormat::Pulsar), None);
+        assert!(batch.needs_conversion_to_kafka());
+        assert_eq!(batch.decoded_bytes_within(0), Some(1 << 20));
         assert!(as_kafka(&batch).expect("converted").bytes().abs_diff(1 << 20) < 100);
     }
 
@@ -140,8 +156,15 @@ mod tests {
             let mut head = vec![0; 61];
             (head[16], head[22]) = (2, codec);
             let batch = stored(PayloadFormat::KafkaV2, [head, packed].concat().into());
-            assert_eq!(batch.bytes_to_convert(PayloadFormat::Native), Some(300_000), "{codec}");
-            assert_eq!(batch.bytes_to_convert_to_kafka(), None);
+            assert_eq!(batch.decoded_bytes(), 300_000, "{codec}");
+            assert!(!batch.needs_conversion_to_kafka());
+            assert_eq!(batch.decoded_bytes_within(300_000), Some(300_000));
+            if codec != 0 {
+                assert_eq!(batch.decoded_bytes_within(299_999), None);
+                assert_eq!(batch.decompressed_within(299_999), None);
+                let kept = batch.decompressed_within(300_000).expect("it fits");
+                assert!(kept.declares_size() && kept.payload[61..] == plain[..]);
+            }
         }
     }
 

@@ -116,7 +116,7 @@ async fn the_status_says_that_replicas_share_a_node_and_whether_they_can_be_move
     assert_eq!(crowded.ledgers_misplaced, 5);
     assert!(crowded.advice.concat().contains("x (b1, b2)"), "{crowded:?}");
     register(4, "y", 0).await;
-    assert!(status(&cluster).await.advice.concat().contains("5; they are being moved apart"));
+    assert!(status(&cluster).await.advice.concat().contains("5; auto-recovery moves them"));
     register(1, "x", 0).await;
     assert_eq!(status(&cluster).await.advice, [""; 0]);
 }

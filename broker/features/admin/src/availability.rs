@@ -95,7 +95,7 @@ impl Nodes {
         let count = self.count;
         if count >= write_quorum {
             return (misplaced > 0).then(|| format!(
-                "ledgers with two replicas on one node: {misplaced}; they are being moved apart, and if their number does not fall, add a bookie on another node"
+                "ledgers with two replicas on one node: {misplaced}; auto-recovery moves them apart after any under-replicated ledgers, unless it is paused; if it runs and their number does not fall, add a bookie on another node"
             ));
         }
         let shared: Vec<&str> = self.shared.iter().map(String::as_str).collect();
@@ -176,7 +176,7 @@ mod tests {
         for nodes in [&["", "", ""][..], &["x", "x", "y", "z"], &["x", "y"]] {
             assert_eq!(advice(nodes, 0), "", "{nodes:?}");
         }
-        assert!(advice(&["x", "x", "y", "z"], 7).contains("7; they are being moved"));
+        assert!(advice(&["x", "x", "y", "z"], 7).contains("7; auto-recovery moves them"));
         assert!(advice(&["x", "y"], 7).contains("cannot be moved"));
         let crowded = advice(&["x", "x", "y"], 0);
         assert!(crowded.contains("x (b0, b1)") && crowded.contains("cannot be moved"), "{crowded}");

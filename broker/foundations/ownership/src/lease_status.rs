@@ -232,6 +232,11 @@ impl Ownership {
         let review = inner.claims.review(lease, inner.members.claimed_here()).await?;
         let is_verified = review.missing.is_empty() && inner.confirmed.unverified.lock().is_empty();
         inner.confirmed.is_reclaiming.store(!is_verified, SeqCst);
+        if !review.foreign.is_empty() || !review.missing.is_empty() {
+            let this = self.clone();
+            let store = async move { this.managed().hand_over_clock().await };
+            inner.parts.tasks.spawn("clock hand-over", store);
+        }
         for bundle in review.foreign {
             inner.claims.forget(bundle);
             self.drop_bundle(bundle, "another broker claims its bundle");

@@ -6,7 +6,7 @@ use futures::{StreamExt, future::join, stream};
 use geminga_proto::ids::SegmentId;
 use tokio::time::{Instant, sleep};
 
-use crate::Ownership;
+use crate::{Ownership, unavailable::admitted};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Retries at the same time.
@@ -25,6 +25,7 @@ impl Ownership {
             sleep(INTERVAL).await;
             if self.inner.parts.lease_status.confirmed() && !*self.inner.stopping.borrow() {
                 let due = self.inner.pending_loads.lock().due(Instant::now());
+                let due = admitted(due, || self.has_spare_memory());
                 let retries = stream::iter(due).map(|id| self.retry(id));
                 let failures = retries.buffer_unordered(RETRIES_MAX).filter(|ok| ready(!*ok));
                 failures.take(FAILURES_PER_ROUND).count().await;
@@ -32,11 +33,15 @@ impl Ownership {
         }
     }
 
+    fn has_spare_memory(&self) -> bool {
+        self.inner.memory.has_spare() && !self.inner.parts.config.limits.parts.alarm.is_raised()
+    }
+
     /// False if it has failed again. The load logs its own error, and forgets a segment that was deleted.
     async fn retry(&self, id: SegmentId) -> bool {
         let is_needed =
             self.is_ours(id) && self.inner.pending_loads.lock().begin_retry(id, Instant::now());
-        !is_needed || self.segment(id).await.is_ok()
+        !is_needed || self.inner.turns.unasked(self.segment(id)).await.is_ok()
     }
 
     async fn report_unavailable(&self) {

@@ -7,7 +7,7 @@
 //! new opens are sent there
 //! GoAway{owner, drain_by} to producers     (they finish, and open there)
 //! settles are answered, GoAway to consumers (they claim there what they hold)
-//! ledgers are closed
+//! ledgers are closed, a jump of the clock is stored
 //! claim deleted, by its create revision ─► claims, takes over: nothing to recover (TK1)
 //! Take ──────────────────────────────────► loads what was loaded here
 //! ```
@@ -191,6 +191,7 @@ impl Ownership {
             }
         };
         join(self.close_all_moved(used, None, to, drain), yield_if_stuck).await;
+        self.managed().hand_over_clock().await;
         if !inner.claims.release(bundle).await? {
             return Err(Refusal::new(Reason::NotOwner, "the claim was lost during the move"));
         }

@@ -128,6 +128,7 @@ impl Ownership {
         let (this, Some(lease)) = (self.clone(), parts.lease.current()) else { return };
         // Otherwise the lease expires, or the next confirmation releases the claims.
         parts.tasks.spawn("resignation", async move {
+            this.managed().hand_over_clock().await;
             let resign = this.inner.registration.resign(lease);
             let _or_later = timeout(this.inner.parts.lease.ttl(), resign).await;
         });

@@ -16,6 +16,16 @@ const ERROR_BYTES_MAX: usize = 400;
 /// A recovery waits long for its bookies before it fails.
 const NOT_ENDED: &str = "its load has not ended, and may be waiting for bookies";
 
+/// The retries of one round. While memory is short only the first runs, so that a report still ends once its cause is gone.
+pub(crate) fn admitted(
+    due: Vec<SegmentId>,
+    has_spare_memory: impl Fn() -> bool,
+) -> impl Iterator<Item = SegmentId> {
+    due.into_iter()
+        .enumerate()
+        .map_while(move |(n, id)| (n == 0 || has_spare_memory()).then_some(id))
+}
+
 /// A broker's unavailable segments, as in its registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UnavailableSegments {
@@ -186,5 +196,16 @@ mod tests {
             Some((second, loads.next_report(current, start + second * SECOND)?.count))
         });
         assert_eq!(reports.collect::<Vec<_>>(), [(1, 1), (31, 7), (91, 0)]);
+    }
+
+    #[test]
+    fn while_memory_is_short_a_round_loads_one_segment() {
+        let due = || vec![id(0), id(1), id(2)];
+        assert_eq!(admitted(due(), || false).collect::<Vec<_>>(), [id(0)]);
+        let has_spare = std::cell::Cell::new(true);
+        let mut round = admitted(due(), || has_spare.get());
+        assert_eq!((round.next(), round.next()), (Some(id(0)), Some(id(1))));
+        has_spare.set(false);
+        assert_eq!(round.next(), None);
     }
 }

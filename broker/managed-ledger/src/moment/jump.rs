@@ -6,7 +6,7 @@ use prost::Message;
 use super::DIFFERENCE_MS_MAX;
 
 const FORMAT: u32 = 1;
-/// Two readings of one jump differ by less.
+/// Two readings of one jump differ by less in their gain.
 const SAME_MS_MAX: u64 = 1_000;
 
 /// One jump, or several that were merged.
@@ -37,9 +37,21 @@ impl Jump {
         stored.map_or(self, |stored| self.and(stored))
     }
 
-    /// Whether both are readings of the same jump.
-    pub(crate) fn resembles(self, other: Self) -> bool {
-        self.at_ms.abs_diff(other.at_ms).max(self.gained_ms.abs_diff(other.gained_ms)) < SAME_MS_MAX
+    /// As [`Self::merged_into`], for a process that has stored `own` before. Each of its jumps includes the earlier ones, so only the
+    /// gain beyond that is added.
+    pub(crate) fn merged_after(self, own: Option<Self>, stored: Option<Self>) -> Self {
+        let in_doubt = |jump: Option<Self>| jump.filter(|jump| !jump.is_over(self.start_ms()));
+        let merged = self.merged_into(stored);
+        let (Some(own), Some(stored)) = (in_doubt(own), in_doubt(stored)) else { return merged };
+        let sum_ms = stored.gained_ms.saturating_add(self.gained_ms.saturating_sub(own.gained_ms));
+        Self { gained_ms: merged.gained_ms.min(sum_ms).max(self.gained_ms), ..merged }
+    }
+
+    /// Whether the same process's `later` jump adds no doubt. `has_stamped`: a message has got its time since this one was stored.
+    pub(crate) fn covers(self, later: Self, has_stamped: bool) -> bool {
+        later.gained_ms < self.gained_ms.saturating_add(SAME_MS_MAX)
+            && !self.is_over(later.at_ms)
+            && (!has_stamped || later.at_ms <= self.at_ms.saturating_add(DIFFERENCE_MS_MAX))
     }
 
     /// Both jumps. Time that both have skipped counts once, so brokers that are corrected together do not add up.
@@ -59,7 +71,8 @@ impl Jump {
         matters.then_some(Self { gained_ms, at_ms, ..self })
     }
 
-    /// A clock that is far before the end of the jump counts the time of the doubt from its start.
+    /// A clock that is far before the end of the jump counts the time of the doubt from its start. So a long jump is over in between, and
+    /// in doubt again around its end, where it looks like a correction.
     pub(super) fn is_over(self, now_ms: u64) -> bool {
         let is_far_before = now_ms.saturating_add(self.doubt_ms) < self.at_ms;
         let since_ms = if is_far_before { self.start_ms() } else { self.at_ms };

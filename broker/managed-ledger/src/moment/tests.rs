@@ -237,6 +237,39 @@ fn jumps_add_up_unless_they_skip_the_same_time() {
     assert_eq!((Jump::decode(&first.encode()), Jump::decode(&[8, 2])), (Some(first), None));
 }
 
+#[test]
+fn a_jump_that_its_process_stores_again_counts_once_and_ends_later() {
+    let (mut own, mut key) = (None, Some(jump(SLOW, START - HOUR)));
+    for close in 0..360 {
+        let shown = jump(10_000, START + close * 10_000);
+        (key, own) = (Some(shown.merged_after(own, key)), Some(shown.merged_after(own, own)));
+    }
+    assert_eq!(key, Some(jump(SLOW + 10_000, START + 3_590_000)));
+    assert_eq!(jump(30_000, START + HOUR).merged_after(own, key).gained_ms, SLOW + 30_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jump_is_written_again_only_if_it_has_grown_or_messages_were_stamped_later() {
+    let (first, later) = (jump(SLOW, START), jump(SLOW, START + MINUTE));
+    assert!(first.covers(later, false) && !first.covers(later, true));
+    assert!(first.covers(jump(SLOW, START + 2_000), true) && later.covers(first, true));
+    assert!(!first.covers(jump(2 * SLOW, START), false));
+    assert!(!first.covers(jump(SLOW, START + 2 * DAY), false));
+    let (_, time) = watched();
+    stamp(&time);
+    let round = time.stamp_round();
+    assert_eq!(time.stamp_round(), round);
+    stamp(&time);
+    assert_ne!(time.stamp_round(), round);
+}
+
+#[test]
+fn a_broker_that_starts_near_either_end_of_a_mistaken_jump_doubts_it() {
+    let wrong = jump(3 * DAY, START + 3 * DAY);
+    let doubts = [12, 36, 60, 84, 108].map(|hours| wrong.seen_at(START + hours * HOUR).is_some());
+    assert_eq!(doubts, [true, false, true, true, false]);
+}
+
 proptest! {
     /// A slow clock is corrected in steps. Each step may end with a graceful restart.
     #[test]

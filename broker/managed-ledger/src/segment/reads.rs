@@ -70,51 +70,22 @@ impl ManagedLedger {
         bytes_max: usize,
         messages_max: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
-        self.read_for(PayloadFormat::Native, from, bytes_max, messages_max).await
-    }
-
-    /// As [`Self::read`], for a reader that also takes `format`: batches of that format are not converted.
-    ///
-    /// # Errors
-    /// [`ReadError`].
-    pub async fn read_for(
-        &self,
-        format: PayloadFormat,
-        from: Offset,
-        bytes_max: usize,
-        messages_max: usize,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
         let batches = self.read_log(Isolation::Committed, from, bytes_max, messages_max).await?;
-        Ok(self.convert(batches, format, from, bytes_max).await?.0)
+        Ok(self.convert(batches, PayloadFormat::Native, from, bytes_max).await?.0)
     }
 
-    /// As [`Self::read`], up to the log end. A batch has a [`StoredBatch::txn`] exactly if that transaction was open during the
+    /// As [`Self::read_as_stored`], up to the log end. A batch has a [`StoredBatch::txn`] exactly if that transaction was open during the
     /// read. The caller must not deliver it, and reads it again after the transaction has ended.
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn read_past_open(
+    pub async fn read_past_open_as_stored(
         &self,
         from: Offset,
         bytes_max: usize,
         messages_max: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
-        self.read_past_open_for(PayloadFormat::Native, from, bytes_max, messages_max).await
-    }
-
-    /// As [`Self::read_past_open`], for a reader that also takes `format`.
-    ///
-    /// # Errors
-    /// [`ReadError`].
-    pub async fn read_past_open_for(
-        &self,
-        format: PayloadFormat,
-        from: Offset,
-        bytes_max: usize,
-        messages_max: usize,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
-        let batches = self.read_log(Isolation::PastOpen, from, bytes_max, messages_max).await?;
-        Ok(self.convert(batches, format, from, bytes_max).await?.0)
+        self.read_log(Isolation::PastOpen, from, bytes_max, messages_max).await
     }
 
     /// As [`Self::read`], as far as the tail cache has the batches in the native format. It does not wait, and allocates only for
@@ -128,7 +99,7 @@ impl ManagedLedger {
         self.tail(Isolation::Committed, PayloadFormat::Native, from, bytes_max, messages_max)
     }
 
-    /// As [`Self::read_past_open`], as far as the tail cache has the batches in the native format or in `format`.
+    /// As [`Self::read_past_open_as_stored`], as far as the tail cache has the batches in the native format or in `format`.
     pub fn read_tail_past_open(
         &self,
         format: PayloadFormat,

@@ -141,7 +141,7 @@ async fn each_kind_of_read_gets_its_own_view_of_open_and_aborted_batches() {
         assert_eq!((batches.len(), visible(&batches)), (2, vec![1]));
     }
     let past_open = [
-        log.read_past_open(from, most, 100).await.expect("read"),
+        log.read_past_open_as_stored(from, most, 100).await.expect("read"),
         log.read_tail_past_open(PayloadFormat::Native, from, most, 100).map(tail).collect(),
     ];
     for batches in past_open {

@@ -146,3 +146,15 @@ async fn the_last_message_is_found_before_any_number_of_aborted_and_undecided_on
         assert_eq!((last(&log, false).await, last(&log, true).await), (wanted, wanted));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_behind_an_open_transaction_is_read_as_it_is_stored() {
+    let world = World::new().await;
+    let log = node(&world).load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let mut producer = session(&log).await;
+    send(&log, &mut producer, Some(join(&log, 1))).await;
+    publish(&log, &mut producer, batch(&[("k", "v")])).await;
+    let read = log.read_past_open_as_stored(Offset(1), 1 << 20, 1).await.expect("read");
+    assert_eq!((log.stable_offset(), read[0].header.format()), (Offset(0), PayloadFormat::Pulsar));
+}

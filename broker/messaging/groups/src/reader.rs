@@ -36,7 +36,7 @@ use geminga_records::WrappingSequence;
 use geminga_runtime::{boxed, budget::Permit};
 pub use geminga_subscriptions::segment_reader::Isolation;
 use geminga_subscriptions::{
-    conversion::{ConversionCharge, ConversionMemory, ConversionPlan},
+    conversion::{ConversionCharge, ConversionMemory, ConversionPlanner, measure},
     read_budget,
     segment_reader::{
         BatchFilter, MissingOffsets, ReadMemory, ReadSource, SegmentReadLimits, SegmentReader,
@@ -73,8 +73,8 @@ pub trait ClientBatchFormat {
     /// The stored batch cannot be decoded.
     fn encode(&self, stored: &StoredBatch) -> Result<Self::Batch, Damaged>;
 
-    /// The decoded size of a batch, unless [`Self::encode`] passes it on as it is stored.
-    fn bytes_to_convert(&self, stored: &StoredBatch) -> Option<usize>;
+    /// False if [`Self::encode`] passes the batch on as it is stored.
+    fn needs_conversion(&self, stored: &StoredBatch) -> bool;
 
     /// A batch that takes the last offset of a run of aborted messages, and moves a client past them. None leaves a gap.
     fn aborted(&self) -> Option<Self::Batch>;
@@ -488,7 +488,15 @@ impl ReadableSegment<'_> {
         if batches.is_empty() {
             return Ok(ReadOutcome::Batches(Vec::new(), reader.position()));
         }
-        let plan = ConversionPlan::of(&batches, bytes_max, |batch| format.bytes_to_convert(batch));
+        let mut planner = ConversionPlanner::new(bytes_max);
+        while let Some(batch) = planner.next_index().and_then(|at| batches.get(at)) {
+            let decoded = match format.needs_conversion(batch) {
+                true => Some(measure(&self.groups.core, batch).await),
+                false => None,
+            };
+            planner.add(batch.payload.len(), decoded);
+        }
+        let plan = planner.plan;
         batches.truncate(plan.count);
         let mut charge = None;
         if let Some(bytes) = plan.excess_bytes {

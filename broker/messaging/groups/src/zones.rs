@@ -5,6 +5,7 @@ use geminga_base::{config::ListenerAddressing, errors::Refusal};
 use geminga_connections::limits::{ConversionMemory, is_large};
 use geminga_core::{OwningBroker, Session};
 use geminga_proto::{ids::Offset, internal::v1::StoredRun, names::NamespaceName, reason::Reason};
+use geminga_subscriptions::conversion::measure;
 
 use crate::{
     ConsumerGroups,
@@ -63,8 +64,9 @@ impl ConsumerGroups {
         let read = self.zone_reads.read(shared.ownership.managed(), run).await;
         let mut all = Vec::new();
         for stored in read.map_err(|error| refused(error.to_string()))? {
-            let (decoded, mut charge) =
-                (format.bytes_to_convert(&stored).unwrap_or(0) as u64, None);
+            let converts = format.needs_conversion(&stored);
+            let decoded = if converts { measure(shared, &stored).await as u64 } else { 0 };
+            let mut charge = None;
             if is_large(decoded) {
                 let tenant = namespace.tenant().as_str();
                 session.connection.unsent().count_for_named(tenant, &shared.shares);

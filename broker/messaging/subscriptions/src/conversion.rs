@@ -6,12 +6,58 @@
 //! The memory is a [`ConversionCharge`] for a Kafka consumer. A dispatcher may keep a batch for as long as it likes, so a native reader
 //! takes the turn that a stored batch of that size needs.
 
-use geminga_connections::limits::{BatchReader, LargeReadTurn, is_large};
-pub use geminga_connections::limits::{ConversionCharge, ConversionMemory};
+use geminga_connections::limits::{BatchReader, is_large};
+pub use geminga_connections::limits::{ConversionCharge, ConversionMemory, LargeReadTurn};
 use geminga_core::context::BrokerContext;
 use geminga_managed_ledger::{ManagedLedger, ReadError, StoredBatch};
-use geminga_proto::{ids::Offset, records::BATCH_BYTES_MAX, v1::PayloadFormat};
+use geminga_proto::{
+    ids::{Offset, TopicId},
+    names::TopicName,
+    records::BATCH_BYTES_MAX,
+    v1::PayloadFormat,
+};
+use geminga_publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
+use geminga_records::kafka::INFLATED_BYTES_MAX;
 pub use geminga_records::why_unconverted;
+
+use crate::Subscriptions;
+
+/// The [decoded size](StoredBatch::decoded_bytes) of a batch. The caller must hold no turn to decode. Cancel-safe.
+pub async fn measure(context: &BrokerContext, batch: &StoredBatch) -> usize {
+    match batch.decoded_bytes_within(INFLATE_INLINE_BYTES_MAX) {
+        Some(bytes) => bytes,
+        None => Box::pin(measure_elsewhere(context, batch.clone())).await,
+    }
+}
+
+async fn measure_elsewhere(context: &BrokerContext, batch: StoredBatch) -> usize {
+    // A turn is for two copies, and the decoder's window is one at most.
+    let _decoding = context.large_reads.turn_to_decode(INFLATED_BYTES_MAX as u64 / 2).await;
+    inflate_elsewhere(move || batch.decoded_bytes()).await
+}
+
+/// The decoded size of a batch, or the largest possible one if it cannot be measured on the runtime's threads.
+pub(crate) fn decoded_bytes_at_most(batch: &StoredBatch) -> usize {
+    batch.decoded_bytes_within(INFLATE_INLINE_BYTES_MAX).unwrap_or(INFLATED_BYTES_MAX)
+}
+
+/// Whether a batch is large once it is decoded, and a turn for its stored size does not cover that.
+#[must_use]
+pub fn outgrows_turn(stored_bytes: u64, decoded_bytes: u64) -> bool {
+    is_large(decoded_bytes) && (!is_large(stored_bytes) || decoded_bytes > 2 * stored_bytes)
+}
+
+impl Subscriptions {
+    /// Waits until a protocol may decompress a delivery that [outgrows its turn](outgrows_turn). The caller attaches the turn to what it
+    /// writes. Cancel-safe.
+    pub async fn turn_to_open(&self, topic: &TopicName, decoded_bytes: u64) -> LargeReadTurn {
+        // Inboxes have no id, and count as one topic.
+        let id = self.core.metadata_cache.topic_named(topic).map_or(TopicId(0), |it| it.id);
+        let reader =
+            BatchReader { tenant: topic.namespace().tenant().as_str(), holder: (id, None) };
+        self.core.large_reads.turn(reader, decoded_bytes).await
+    }
+}
 
 /// The batches that a read converts, and the memory for that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,32 +70,42 @@ pub struct ConversionPlan {
     pub excess_bytes: Option<u64>,
 }
 
-impl ConversionPlan {
-    /// Pure. `to_convert` gives the decoded size of a batch, unless the reader gets it as it is stored.
-    pub fn of(
-        batches: &[StoredBatch],
-        share_bytes: usize,
-        to_convert: impl Fn(&StoredBatch) -> Option<usize>,
-    ) -> Self {
-        let (mut plan, mut bytes) = (Self::default(), 0);
-        for batch in batches {
-            if bytes >= share_bytes.max(1) {
-                break;
-            }
-            let decoded = to_convert(batch);
-            if let Some(decoded) = decoded {
-                if is_large(decoded as u64) && bytes + decoded > share_bytes {
-                    if bytes > 0 {
-                        break;
-                    }
-                    plan.excess_bytes = Some(decoded as u64);
+/// Makes a [`ConversionPlan`] batch by batch, so that none is measured in vain. Pure.
+#[derive(Debug)]
+pub struct ConversionPlanner {
+    pub plan: ConversionPlan,
+    share_bytes: usize,
+    bytes: usize,
+}
+
+impl ConversionPlanner {
+    #[must_use]
+    pub fn new(share_bytes: usize) -> Self {
+        Self { plan: ConversionPlan::default(), share_bytes, bytes: 0 }
+    }
+
+    /// The index of the batch to add next; none if the plan is complete.
+    #[must_use]
+    pub fn next_index(&self) -> Option<usize> {
+        (self.bytes < self.share_bytes.max(1)).then_some(self.plan.count)
+    }
+
+    /// `decoded` is the batch's decoded size, unless the reader gets it as it is stored. Returns whether the read's share covers it.
+    pub fn add(&mut self, stored_bytes: usize, decoded: Option<usize>) -> bool {
+        let plan = &mut self.plan;
+        if let Some(decoded) = decoded {
+            if is_large(decoded as u64) && self.bytes + decoded > self.share_bytes {
+                if self.bytes > 0 {
+                    self.bytes = usize::MAX;
+                    return false;
                 }
-                plan.largest_bytes = plan.largest_bytes.max(decoded as u64);
+                plan.excess_bytes = Some(decoded as u64);
             }
-            bytes += decoded.unwrap_or(batch.payload.len());
-            plan.count += 1;
+            plan.largest_bytes = plan.largest_bytes.max(decoded as u64);
         }
-        plan
+        self.bytes += decoded.unwrap_or(stored_bytes);
+        plan.count += 1;
+        plan.excess_bytes.is_none()
     }
 }
 
@@ -81,7 +137,7 @@ impl<'a> ReadTurn<'a> {
     }
 
     async fn cover(&mut self, context: &BrokerContext, bytes: u64) {
-        if !is_large(self.batch_bytes) || bytes > 2 * self.batch_bytes {
+        if outgrows_turn(self.batch_bytes, bytes) {
             // Otherwise the read would wait for itself.
             self.turn = None;
             *self = Self::take(context, self.reader, bytes).await;
@@ -112,6 +168,27 @@ impl NativeConversion<'_> {
         Box::pin(self.charge_and_convert(batches, turn)).await
     }
 
+    /// A small batch that is decompressed to find its size stays so, if the read's share covers it.
+    async fn plan(self, batches: &mut [StoredBatch]) -> ConversionPlan {
+        let mut planner = ConversionPlanner::new(self.bytes_max);
+        while let Some(batch) = planner.next_index().and_then(|at| batches.get_mut(at)) {
+            let stored_bytes = batch.payload.len();
+            if !batch.needs_conversion(self.format) {
+                planner.add(stored_bytes, None);
+            } else if batch.declares_size() {
+                planner.add(stored_bytes, Some(batch.decoded_bytes()));
+            } else if let Some(plain) = batch.decompressed_within(INFLATE_INLINE_BYTES_MAX) {
+                if planner.add(stored_bytes, Some(plain.decoded_bytes())) {
+                    *batch = plain;
+                }
+            } else {
+                let decoded = measure_elsewhere(self.context, batch.clone()).await;
+                planner.add(stored_bytes, Some(decoded));
+            }
+        }
+        planner.plan
+    }
+
     async fn charge_and_convert(
         self,
         mut batches: Vec<StoredBatch>,
@@ -119,7 +196,7 @@ impl NativeConversion<'_> {
     ) -> Result<(Vec<StoredBatch>, bool), ReadError> {
         let Self { context, ledger, format, from, bytes_max } = self;
         let count = batches.len();
-        let plan = ConversionPlan::of(&batches, bytes_max, |batch| batch.bytes_to_convert(format));
+        let plan = self.plan(&mut batches).await;
         batches.truncate(plan.count);
         if let (Some(turn), Some(bytes)) = (turn, plan.excess_bytes) {
             // Only one native batch of it is kept.
@@ -136,27 +213,8 @@ impl NativeConversion<'_> {
     }
 }
 
-/// As [`ManagedLedger::read_past_open_for`] with Pulsar's format, but below the last stable offset no batch is converted. Such a read
-/// ends at that offset.
-pub(crate) async fn read_unconverted(
-    ledger: &ManagedLedger,
-    from: Offset,
-    bytes_max: usize,
-    messages_max: usize,
-) -> Result<Vec<StoredBatch>, ReadError> {
-    if from >= ledger.stable_offset() {
-        let read = ledger.read_past_open_for(PayloadFormat::Pulsar, from, bytes_max, messages_max);
-        return Box::pin(read).await;
-    }
-    let mut batches = ledger.read_as_stored(from, bytes_max, messages_max).await?;
-    // They are committed, and only the batches of open transactions name theirs.
-    batches.iter_mut().for_each(|batch| batch.header.txn.clear());
-    Ok(batches)
-}
-
 #[cfg(test)]
 mod tests {
-    use geminga_proto::storage::v1::EntryHeader;
     use proptest::{collection, option, prelude::*};
 
     use super::*;
@@ -165,13 +223,11 @@ mod tests {
 
     /// None: the batch is not converted.
     fn plan(sizes: &[Option<usize>], share_bytes: usize) -> ConversionPlan {
-        let batch = |at| StoredBatch {
-            base_offset: Offset(at as u64),
-            header: EntryHeader::default(),
-            payload: vec![0; STORED].into(),
-        };
-        let batches: Vec<_> = (0..sizes.len()).map(batch).collect();
-        ConversionPlan::of(&batches, share_bytes, |batch| sizes[batch.base_offset.0 as usize])
+        let mut planner = ConversionPlanner::new(share_bytes);
+        while let Some(size) = planner.next_index().and_then(|at| sizes.get(at)) {
+            planner.add(STORED, *size);
+        }
+        planner.plan
     }
 
     #[test]

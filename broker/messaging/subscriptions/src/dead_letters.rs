@@ -38,7 +38,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     ForwardVerdict, ForwardedKind, MessageForwarder, Subscriptions,
-    conversion::{NativeConversion, read_unconverted},
+    conversion::NativeConversion,
     copies,
     copies::{Copy, Extent, Origin, Source},
     dead_letter_topic, router, scheduled,
@@ -399,7 +399,7 @@ pub(super) async fn read(
             && batch.kept().iter().any(|(first, last)| (*first..=*last).contains(&offset))
     };
     let read = async {
-        let stored = read_unconverted(ledger, offset, 1, 1).await?;
+        let stored = ledger.read_past_open_as_stored(offset, 1, 1).await?;
         let (format, from) = (PayloadFormat::Native, offset);
         NativeConversion { context, ledger, format, from, bytes_max: 1 }.run(stored, None).await
     };

@@ -180,12 +180,8 @@ async fn look_ahead(
         if looked >= LOOK_MESSAGES_MAX {
             return Ok(Some(at));
         }
-        let is_stable = at < ledger.stable_offset().0;
         let messages = usize::try_from(end - at).unwrap_or(usize::MAX);
-        let read = match is_stable {
-            true => ledger.read_as_stored(Offset(at), LOOK_BYTES, messages).await,
-            false => ledger.read_past_open(Offset(at), LOOK_BYTES, messages).await,
-        };
+        let read = ledger.read_past_open_as_stored(Offset(at), LOOK_BYTES, messages).await;
         let batches = match read {
             Ok(batches) => batches,
             Err(ReadError::Trimmed { first } | ReadError::Lost { next: first }) => {
@@ -200,7 +196,7 @@ async fn look_ahead(
         for batch in batches {
             let base = batch.base_offset.0;
             looked += u64::from(batch.header.count);
-            let index = batch.header.index.as_ref().filter(|_| is_stable || batch.txn().is_none());
+            let index = batch.header.index.as_ref().filter(|_| batch.txn().is_none());
             let dues = index.map_or(&[][..], |index| &index.deliver_at_ms);
             for (offset, due_ms) in (base..).zip(dues) {
                 if offset < at || offset >= end || *due_ms <= now || is_gone(offset) {

@@ -22,7 +22,7 @@ use geminga_proto::{
 };
 use geminga_records::kafka::as_kafka;
 
-use crate::{Subscriptions, calls::ask, commits::find, read_budget};
+use crate::{Subscriptions, calls::ask, commits::find, conversion::measure, read_budget};
 
 /// An answer ends at this many times the bytes of a pull, so that a slightly larger format does not cut it short.
 const CONVERTED_TIMES: usize = 2;
@@ -134,8 +134,8 @@ async fn read(
             if own.is_empty() {
                 continue;
             }
-            let decoded = stored.only(own.iter().flat_map(runs)).bytes_to_convert_to_kafka();
-            let decoded = decoded.unwrap_or(0) as u64;
+            let converts = stored.only(own.iter().flat_map(runs)).needs_conversion_to_kafka();
+            let decoded = if converts { measure(shared, &stored).await as u64 } else { 0 };
             let is_full = answer_bytes >= CONVERTED_TIMES * bytes_max;
             let needs_charge = is_large(decoded) && !is_full;
             let charge = needs_charge.then(|| memory.try_charge(decoded, awaited.take())).flatten();

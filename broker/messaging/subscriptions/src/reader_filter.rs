@@ -7,6 +7,8 @@ use geminga_proto::{ids::Offset, v1::OffsetRange};
 use geminga_publish::{INFLATE_INLINE_BYTES_MAX, inflate_elsewhere};
 use geminga_records::{StoredBatch, filter::Filter};
 
+use crate::conversion::decoded_bytes_at_most;
+
 /// A reader's filter.
 pub(super) struct ReaderFilter {
     filter: Arc<Filter>,
@@ -33,13 +35,14 @@ impl ReaderFilter {
         let (base, count) = (stored.base_offset, stored.header.count as usize);
         let wanted = match self.last.take() {
             Some((offset, wanted)) if offset == base && wanted.len() == count => wanted,
-            _ if stored.decoded_bytes() <= INFLATE_INLINE_BYTES_MAX => self.filter.wanted(stored),
-            _ => {
-                let _decoding =
-                    context.large_reads.turn_to_decode(stored.decoded_bytes() as u64).await;
-                let (filter, stored) = (Arc::clone(&self.filter), stored.clone());
-                inflate_elsewhere(move || filter.wanted(&stored)).await
-            }
+            _ => match decoded_bytes_at_most(stored) {
+                ..=INFLATE_INLINE_BYTES_MAX => self.filter.wanted(stored),
+                bytes => {
+                    let _decoding = context.large_reads.turn_to_decode(bytes as u64).await;
+                    let (filter, stored) = (Arc::clone(&self.filter), stored.clone());
+                    inflate_elsewhere(move || filter.wanted(&stored)).await
+                }
+            },
         };
         let matching = only_wanted(ranges, base.0, &wanted);
         self.last = Some((base, wanted));

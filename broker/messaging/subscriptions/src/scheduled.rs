@@ -146,7 +146,7 @@ async fn read(
 ) -> Result<BTreeMap<u64, (Record, Schedule)>, Refusal> {
     let (ledger, first) = (log.ledger(), due[0].offset);
     let run = due.iter().zip(first..).take_while(|(one, offset)| one.offset == *offset).count();
-    let batches = match ledger.read_past_open(Offset(first), ROUND_BYTES, run).await {
+    let batches = match ledger.read_past_open_as_stored(Offset(first), ROUND_BYTES, run).await {
         Err(ReadError::Lost { .. }) => Vec::new(),
         Err(_) if first < ledger.first_offset().0 => Vec::new(),
         read => read.map_err(|error| storage_errors::of_read(&error))?,

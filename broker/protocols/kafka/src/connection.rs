@@ -15,6 +15,7 @@ use geminga_kafka_protocol::{
     wire::Encoded,
 };
 use geminga_runtime::metrics::Counted;
+use geminga_subscriptions::conversion::ConversionCharge;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
     sync::mpsc,
@@ -120,10 +121,15 @@ async fn write(
         let Some(Answer { body, held }) = answer else { continue };
         let mut response = header.answer(body);
         let unsent = accepted.charge_unsent(response.remaining());
-        tokio::select! {
-            biased;
-            written = to.write_all_buf(&mut response) => written?,
-            () = unsent.holds_up_conversions(&core.config().limits.parts) => return Err(evicted(core)),
+        while response.has_remaining() {
+            tokio::select! {
+                biased;
+                written = to.write_all_buf(&mut response) => written?,
+                () = unsent.stalled_while_conversions_wait(&core.config().limits.parts) => {}
+            }
+            if response.pieces().any(ConversionCharge::is_kept_by) {
+                return Err(evicted(core));
+            }
         }
         to.flush().await?;
         drop(held);

@@ -36,16 +36,16 @@ pub fn inflate_within(codec: u16, packed: Bytes, max: usize) -> Result<Option<By
     }
 }
 
-/// The bytes that [`inflate`] produces before it ends or fails. They are not kept.
-pub(super) fn measure(codec: u16, packed: &[u8]) -> usize {
+/// The bytes that [`inflate`] produces before it ends or fails. They are not kept. It stops at `max`.
+pub(super) fn measure(codec: u16, packed: &[u8], max: usize) -> usize {
     let bytes = match codec {
-        1 => count_all(flate2::bufread::MultiGzDecoder::new(packed)),
+        1 => count_all(flate2::bufread::MultiGzDecoder::new(packed), max),
         2 => snappy_declared(packed),
-        3 => count_all(lz4_flex::frame::FrameDecoder::new(packed)),
-        4 => zstd_decoder(packed).map_or(0, count_all),
+        3 => count_all(lz4_flex::frame::FrameDecoder::new(packed), max),
+        4 => zstd_decoder(packed).map_or(0, |from| count_all(from, max)),
         _ => packed.len(),
     };
-    bytes.min(INFLATED_BYTES_MAX)
+    bytes.min(max)
 }
 
 fn zstd_decoder(packed: &[u8]) -> io::Result<impl Read> {
@@ -54,10 +54,10 @@ fn zstd_decoder(packed: &[u8]) -> io::Result<impl Read> {
     Ok(decoder)
 }
 
-fn count_all(from: impl Read) -> usize {
-    let mut from = from.take(INFLATED_BYTES_MAX as u64);
+fn count_all(from: impl Read, max: usize) -> usize {
+    let mut from = from.take(max as u64);
     let _ends_at_damage = io::copy(&mut from, &mut io::sink());
-    INFLATED_BYTES_MAX - from.limit() as usize
+    max - from.limit() as usize
 }
 
 /// A block that inflates to another size than it declares is refused.

@@ -250,9 +250,20 @@ impl<'a> Batch<'a> {
         self.inflate_if_bounded(INFLATED_BYTES_MAX)?.ok_or_else(inflate::too_large)
     }
 
-    /// See [`crate::StoredBatch::decoded_bytes`].
-    pub(crate) fn decoded_bytes(self) -> usize {
-        inflate::measure(self.codec(), &self.0[RECORDS_AT..])
+    /// See [`crate::StoredBatch::decoded_bytes`]. It stops at `bytes_max`.
+    pub(crate) fn decoded_bytes(self, bytes_max: usize) -> usize {
+        inflate::measure(self.codec(), &self.0[RECORDS_AT..], bytes_max)
+    }
+
+    /// The same batch without compression; none if it is damaged, or its records have more than `bytes_max`.
+    pub(crate) fn decompressed_within(self, bytes_max: usize) -> Option<Bytes> {
+        let plain = inflate_within(self.codec(), self.0.slice(RECORDS_AT..), bytes_max).ok()??;
+        let mut batch = BytesMut::with_capacity(RECORDS_AT + plain.len());
+        batch.extend_from_slice(&self.0[..RECORDS_AT]);
+        batch.extend_from_slice(&plain);
+        let attributes = u16::from_be_bytes(self.field(ATTRIBUTES_AT)) & !CODEC;
+        set(&mut batch, ATTRIBUTES_AT, attributes.to_be_bytes());
+        Some(sealed(batch))
     }
 
     fn inflate_if_bounded(self, bytes_max: usize) -> Result<Option<Records>, Damaged> {

@@ -3,6 +3,7 @@
 pub(crate) mod adapter;
 mod brokers;
 pub(crate) mod client;
+mod compressed;
 mod connections;
 mod management;
 mod messages;

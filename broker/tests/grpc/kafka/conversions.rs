@@ -100,6 +100,41 @@ async fn a_stalled_consumer_is_disconnected_when_another_waits_for_its_memory() 
 }
 
 #[tokio::test]
+async fn a_stalled_consumer_without_a_converted_batch_stays_connected() {
+    let (cluster, client) = with_messages(&[HUGE_BYTES], Duration::from_millis(200)).await;
+    client.topic("public/default/u", 1).await;
+    let (mut innocent, value) = (Wire::to(cluster.broker()).await, "x".repeat(5_000_000));
+    let stored = innocent.produce("u", 0, batch(None, &[&value], Compression::None)).await;
+    assert_eq!(stored, (Code::NONE, 0));
+    // Together the answers are more than the buffers of two sockets hold.
+    for _ in 0..5 {
+        innocent.send(&fetch("u", &[(0, 0)], 0)).await;
+    }
+    for _ in 0..3 {
+        let _stalled = stalled(&cluster).await;
+        let mut second = Wire::to(cluster.broker()).await;
+        assert_eq!(next_sizes(&mut second, 0).await, [(0, HUGE_BYTES)]);
+    }
+    assert_eq!(cluster.metric("geminga_broker_memory_evictions_total"), 3);
+}
+
+#[tokio::test]
+async fn native_readers_get_compressed_kafka_batches_of_every_size() {
+    let (cluster, client) = with_messages(&[], Duration::from_secs(3_600)).await;
+    let (mut wire, all) = (Wire::to(cluster.broker()).await, [10, 200_000, 900_000, 3 << 20]);
+    for bytes in all {
+        let packed = batch(None, &[&"x".repeat(bytes)], Compression::Gzip);
+        assert_eq!(wire.produce("t", 0, packed).await.0, Code::NONE);
+    }
+    let mut consumer = client.consumer(TOPIC, "s").await;
+    for bytes in all {
+        let payload = delivery(&mut consumer).await.payload;
+        let records = v1::RecordBatch::decode(payload).expect("sound").records;
+        assert_eq!(records[0].value.as_ref().map(Bytes::len), Some(bytes));
+    }
+}
+
+#[tokio::test]
 async fn a_fetch_of_several_partitions_that_each_need_the_whole_budget_gets_them_one_by_one() {
     let (cluster, client) = with_messages(&[2 << 20], Duration::from_secs(3_600)).await;
     client.topic("public/default/u", 1).await;

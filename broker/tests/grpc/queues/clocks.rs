@@ -218,6 +218,31 @@ async fn messages_of_a_slow_clock_outlast_its_correction_and_a_move() {
 }
 
 #[tokio::test]
+async fn a_bundle_without_a_loaded_segment_moves_with_the_jump() {
+    let (wall, uptime) = (slow_clock(), Duration::from_secs(7_200));
+    wall.jump(-(uptime.as_millis() as i64));
+    let machine = Arc::new(Machine { wall, began: Instant::now(), suspended: Mutex::default() });
+    let cluster = Cluster::start_as(|settings| {
+        settings.broker.unload_after = Duration::from_millis(100);
+        settings.broker.sample_interval = Duration::from_millis(100);
+        settings.clock = machine.clone();
+    })
+    .await;
+    *machine.suspended.lock() = uptime;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    create(&client, with_ttl(TTL_MS)).await.expect("created");
+    send(&client, numbered(0..3)).await.expect("sent");
+    unloaded(&client).await;
+    machine.wall.jump(JUMP_MS / 10);
+    let (_other, _segments) = cluster.another_broker("broker-1", |_| ()).await;
+    let drain = DrainBrokerRequest { id: "broker-0".into(), ..DrainBrokerRequest::default() };
+    eventually("it drains", async || client.admin().drain_broker(drain.clone()).await.is_ok())
+        .await;
+    eventually("it is stored", async || stored_jump(&cluster).await.is_some()).await;
+}
+
+#[tokio::test]
 async fn a_jump_is_stored_only_after_a_stamp_and_at_its_feature_level() {
     for has_stamped in [false, true] {
         let (clock, mut cluster) = (slow_clock(), Cluster::start().await);

@@ -32,7 +32,7 @@ geminga_runtime::metrics! {
         pub alarm: Gauge = "geminga_broker_memory_alarm", "1 while the process is above its high watermark, and tenants are held to their shares of memory";
         pub alarms: Counter = "geminga_broker_memory_alarms", "Times that the memory alarm was raised";
         pub refused_publishes: Counter = "geminga_broker_memory_refused_publishes", "gRPC publishes and publish streams that ended with BUSY during the memory alarm";
-        pub evictions: Counter = "geminga_broker_memory_evictions", "Connections closed during the memory alarm because their clients had stopped reading";
+        pub evictions: Counter = "geminga_broker_memory_evictions", "Connections closed because their clients had stopped reading, during the memory alarm or while others waited for the memory of their converted batches";
         pub tenants: TenantMemory = "geminga_broker_tenant_memory" in Bytes, "Memory charged to a tenant (the 50 largest), by kind";
     }
 }

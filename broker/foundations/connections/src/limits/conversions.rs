@@ -3,15 +3,19 @@
 //! A reader waits only while it holds no charge, so readers never wait for each other in a circle. A tenant that holds none gets one
 //! of any size, so no batch is too large, and no tenant waits for the clients of another.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{ResourcePool, SharePermit, TenantAccount, TenantShares};
 
 /// After this time a reader answers without the batch, and its client asks again.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The start and end addresses of all bytes that keep a charge. They pass through relays and encoders that know nothing of it.
+static CHARGED: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
 
 /// A tenant's share of the memory for converted batches.
 #[derive(Clone, Debug)]
@@ -29,6 +33,12 @@ struct Charged {
 impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.converted
+    }
+}
+
+impl Drop for Charged {
+    fn drop(&mut self) {
+        CHARGED.lock().remove(&self.converted.as_ptr().addr());
     }
 }
 
@@ -58,9 +68,18 @@ impl ConversionMemory {
 }
 
 impl ConversionCharge {
+    /// Whether these bytes are a slice of some to which a charge is [attached](Self::attach).
+    #[must_use]
+    pub fn is_kept_by(piece: &Bytes) -> bool {
+        let at = piece.as_ptr().addr();
+        CHARGED.lock().range(..=at).next_back().is_some_and(|(_, end)| at < *end)
+    }
+
     /// Makes the charge last as long as these bytes and their slices. It shrinks to their size.
     pub fn attach(mut self, converted: &mut Bytes) {
         self.0.shrink_to(converted.len() as u64);
+        let addresses = converted.as_ptr_range();
+        CHARGED.lock().insert(addresses.start.addr(), addresses.end.addr());
         *converted =
             Bytes::from_owner(Charged { converted: std::mem::take(converted), _charge: self });
     }
@@ -107,5 +126,16 @@ mod tests {
         drop(unwritten);
         assert!(memory.try_charge(1_000, None).is_none(), "the one that waits is first");
         assert!(memory.try_charge(20_000, next.await).is_some());
+    }
+
+    #[test]
+    fn only_the_slices_of_a_converted_batch_keep_its_charge_and_only_while_it_lasts() {
+        let ([memory, _], plain) = (tenants(), Bytes::from(vec![7; 2_000]));
+        let mut converted = plain.slice(..1_000);
+        memory.try_charge(1_000, None).expect("it is alone").attach(&mut converted);
+        assert!(ConversionCharge::is_kept_by(&converted.slice(999..)));
+        assert!(!ConversionCharge::is_kept_by(&plain.slice(1_000..)));
+        drop(converted);
+        assert!(!ConversionCharge::is_kept_by(&plain));
     }
 }

@@ -51,8 +51,8 @@ impl UnsentBytes {
     }
 
     /// Resolves when the client has stalled at a large answer, while readers of its tenant wait for the memory of converted batches.
-    /// The caller closes the connection, which frees its part of that memory.
-    pub async fn holds_up_conversions(&self, parts: &MemoryParts) {
+    /// If the rest of that answer keeps some of this memory, the caller closes the connection.
+    pub async fn stalled_while_conversions_wait(&self, parts: &MemoryParts) {
         let Some(account) = self.account.as_ref().filter(|_| is_large(self.bytes)) else {
             return std::future::pending().await;
         };
@@ -174,7 +174,7 @@ mod tests {
         let (memory, long) = (ConversionMemory::of(&shares, "acme"), 3 * parts.stall_max);
         let _held = memory.charge(limits.dispatch_bytes_max).await;
         let unsent = UnsentBytes::new(Some(Arc::clone(&account))).another(1 << 20);
-        let mut holds_up = pin!(unsent.holds_up_conversions(parts));
+        let mut holds_up = pin!(unsent.stalled_while_conversions_wait(parts));
         assert!(timeout(long, &mut holds_up).await.is_err());
         let mut waiting = pin!(memory.charge(1 << 20));
         assert!(futures::poll!(&mut waiting).is_pending());

@@ -17,7 +17,7 @@ use geminga_records::{StoredBatch, filter::Filter};
 use geminga_runtime::budget::{ByteBudget, Permit};
 
 use super::withheld::{Withheld, Withholding};
-use crate::{read_budget, reader::part_of};
+use crate::{conversion::decoded_bytes_at_most, read_budget, reader::part_of};
 
 /// A smaller batch is copied if it is kept for long, because its payload is a slice of an answer of up to 4 MiB.
 const COPIED_BELOW_BYTES: usize = 1 << 20;
@@ -294,7 +294,7 @@ impl Marks {
 
     /// The bytes that [`Self::apply`] goes through.
     pub(super) fn work(&self, stored: &StoredBatch) -> usize {
-        if self.is_empty() { 0 } else { stored.decoded_bytes() }
+        if self.is_empty() { 0 } else { decoded_bytes_at_most(stored) }
     }
 
     fn is_empty(&self) -> bool {

@@ -23,7 +23,7 @@ use super::{
     withheld::Withholding,
 };
 use crate::{
-    conversion::{NativeConversion, ReadTurn, read_unconverted},
+    conversion::{NativeConversion, ReadTurn},
     read_budget, view,
 };
 
@@ -201,7 +201,7 @@ impl DispatcherTask {
                     Box::pin(view::read(&ledger, start, since, limit.0, limit.1)).await
                 }
                 Some(runs) => read_runs(&ledger, from, &runs, bytes_max).await,
-                None => read_unconverted(&ledger, start, limit.0, limit.1).await,
+                None => ledger.read_past_open_as_stored(start, limit.0, limit.1).await,
             };
             // The dispatcher needs to know the chunks that a conversion joins.
             let mut chunks = BTreeMap::new();
@@ -327,7 +327,7 @@ async fn read_runs(
     let until =
         runs.iter().fold(from + 1, |end, run| if run.0 <= end { end.max(run.1) } else { end });
     let mut batches =
-        read_unconverted(ledger, Offset(from), bytes_max, (until - from) as usize).await?;
+        ledger.read_past_open_as_stored(Offset(from), bytes_max, (until - from) as usize).await?;
     let Some(last) = batches.last().filter(|last| last.end().0 >= until) else {
         return Ok(batches);
     };
@@ -347,8 +347,7 @@ async fn read_runs(
         let expected = ((end - start).div_ceil(count) as usize).saturating_mul(bytes);
         let allowed = Some(unplanned).filter(|unplanned| *unplanned >= bytes)?;
         unplanned = unplanned.saturating_sub(expected);
-        Some(read_unconverted(
-            ledger,
+        Some(ledger.read_past_open_as_stored(
             Offset(start),
             allowed.min(expected * 2),
             (end - start) as usize,

@@ -15,18 +15,20 @@ use geminga_exchanges::ConsumableQueue;
 use geminga_proto::{
     index::Schedule,
     reason::Reason,
+    records::PAYLOAD_BYTES_MAX,
     v1::{
         ConsumeFrame, ConsumeOpened, Credit, Delivery, Flush, Leave, OpenConsume, Ping, Record,
         Stop, SubscriptionType, Take, consume_frame::Frame, consume_reply::Reply,
     },
 };
 use geminga_runtime::{backoff::Backoff, budget::Permit, waits::Alarm};
-use geminga_subscriptions::LocalConsume;
+use geminga_subscriptions::{LocalConsume, conversion::outgrows_turn};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     batch::Batch,
     held::{Held, Verb},
+    turn::OpeningTurn,
 };
 use crate::client::Client;
 
@@ -144,7 +146,7 @@ pub(super) struct Feed {
     goal: Goal,
     pub held: Held,
     /// Each with its part of the broker's delivery budget, if it has had to wait.
-    buffer: VecDeque<(Batch, Option<Permit>, UnsentBytes)>,
+    buffer: VecDeque<(Batch, Option<Permit>, UnsentBytes, OpeningTurn)>,
     /// The memory of the batches that [`Self::next`] has used up. Their last messages keep it.
     pub finished_bytes: usize,
     is_taking: bool,
@@ -241,6 +243,18 @@ impl Feed {
         !self.buffer.is_empty()
     }
 
+    /// Whether it has messages, and the next one waits for no turn.
+    pub(super) fn can_deliver(&self) -> bool {
+        self.buffer.front().is_some_and(|(.., turn)| !turn.is_awaited())
+    }
+
+    /// Call this after [`Self::next`].
+    pub(super) fn poll_turn(&mut self, context: &mut Context<'_>) {
+        if let Some((.., turn)) = self.buffer.front_mut() {
+            turn.poll(context);
+        }
+    }
+
     pub(super) fn awaits_first_credit(&self) -> bool {
         self.goal == Goal::Consume && matches!(&self.link, Link::Open(line) if !line.is_credited)
     }
@@ -262,8 +276,19 @@ impl Feed {
     /// The next message for the client: its offset, its [`Batch::redeliveries`], its record and its schedule.
     pub(super) fn next(&mut self) -> Option<(u64, Option<u32>, Record, Schedule)> {
         loop {
-            let (batch, _, unsent) = self.buffer.front_mut()?;
-            let (read, redeliveries) = (batch.read(), batch.redeliveries());
+            let (batch, _, unsent, turn) = self.buffer.front_mut()?;
+            let request = || {
+                let (client, queue) = (Arc::clone(&self.client), Arc::clone(&self.queue));
+                let bytes = batch.inflated_bytes().min(PAYLOAD_BYTES_MAX) as u64;
+                async move { client.amqp.services.subscriptions.turn_to_open(&queue.topic, bytes).await }.boxed()
+            };
+            if !turn.allows(request) {
+                return None;
+            }
+            let (mut read, redeliveries) = (batch.read(), batch.redeliveries());
+            if let Some((_, Ok(record))) = &mut read {
+                turn.attach(record);
+            }
             let schedule = read.as_ref().map(|read| batch.schedule(read.0)).unwrap_or_default();
             if batch.is_empty() {
                 if let Link::Open(line) = &mut self.link {
@@ -362,7 +387,11 @@ impl Feed {
             let subscriptions = &self.client.amqp.services.subscriptions;
             let permit = waits.then(|| subscriptions.hold_delivery_bytes(bytes));
             let unsent = self.client.accepted.charge_unsent(delivery.payload.len());
-            self.buffer.push_back((Batch::new(delivery), permit.flatten(), unsent));
+            // A `basic.get` is answered as soon as its message is here.
+            let needs_turn = self.goal == Goal::Consume
+                && outgrows_turn(bytes, delivery.uncompressed_size.into());
+            let turn = if needs_turn { OpeningTurn::Needed } else { OpeningTurn::Needless };
+            self.buffer.push_back((Batch::new(delivery), permit.flatten(), unsent, turn));
         }
     }
 

@@ -8,6 +8,7 @@ mod feed;
 mod held;
 #[cfg(test)]
 mod held_tests;
+mod turn;
 
 use std::{
     collections::VecDeque,
@@ -302,6 +303,7 @@ impl Consumer {
             feed.receive(context)?;
         }
         self.deliver(sink);
+        self.feeds.iter_mut().for_each(|feed| feed.poll_turn(context));
         self.return_surplus(context);
         if !self.unwritten.is_empty() {
             self.accept_written(sink.out.written());
@@ -329,7 +331,7 @@ impl Consumer {
     }
 
     fn can_deliver(&self) -> bool {
-        self.is_announced && self.capacity() > 0 && self.feeds.iter().any(Feed::has_messages)
+        self.is_announced && self.capacity() > 0 && self.feeds.iter().any(Feed::can_deliver)
     }
 
     fn deliver(&mut self, sink: &mut Sink<'_>) {

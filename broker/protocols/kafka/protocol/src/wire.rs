@@ -199,6 +199,11 @@ impl Encoded {
         self.pieces.push_front(piece);
     }
 
+    /// The pieces that are not written yet.
+    pub fn pieces(&self) -> impl Iterator<Item = &Bytes> {
+        self.pieces.iter()
+    }
+
     /// Joins the pieces into one buffer.
     #[must_use]
     pub fn into_bytes(mut self) -> Bytes {

@@ -24,8 +24,8 @@ impl ClientBatchFormat for KafkaFormat<'_> {
         as_kafka(stored)
     }
 
-    fn bytes_to_convert(&self, stored: &StoredBatch) -> Option<usize> {
-        stored.bytes_to_convert_to_kafka()
+    fn needs_conversion(&self, stored: &StoredBatch) -> bool {
+        stored.needs_conversion_to_kafka()
     }
 
     fn aborted(&self) -> Option<Served> {

@@ -3,8 +3,9 @@
 use geminga_core::Refusal;
 use geminga_proto::v1::{Credit, Delivery, PayloadFormat, consume_frame::Frame};
 use geminga_records::pulsar::{self, Entry, split_entries};
+use geminga_subscriptions::conversion::{LargeReadTurn, outgrows_turn};
 
-use super::Consumer;
+use super::{Consumer, positions::Log};
 use crate::{codec::pb, incoming::Held};
 
 impl Consumer {
@@ -29,6 +30,24 @@ impl Consumer {
         self.send(Frame::Credit(Credit { messages, bytes: self.granted_bytes }), held);
     }
 
+    /// The size of a delivery's messages, if they may be decompressed for this consumer.
+    fn bytes_to_open(&self, delivery: &Delivery) -> u64 {
+        if delivery.format() != PayloadFormat::Pulsar {
+            return delivery.uncompressed_size.into();
+        }
+        let is_partial = !pulsar::ack_set(delivery).is_empty();
+        if !is_partial && !self.has_schema {
+            return 0;
+        }
+        let Ok(frame) = pulsar::Frame::of(&delivery.payload) else { return 0 };
+        let is_opened = is_partial || frame.metadata().schema_version_number().is_none();
+        if is_opened && frame.metadata().chunks <= 1 { frame.decoded_bytes() as u64 } else { 0 }
+    }
+
+    async fn turn_to_open(log: &Log, bytes: u64) -> LargeReadTurn {
+        log.client.services().subscriptions.turn_to_open(&log.partition.name.topic, bytes).await
+    }
+
     pub(super) async fn deliver(&mut self, delivery: &Delivery) -> Result<(), Refusal> {
         let messages: u64 = delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum();
         self.permits -= messages.cast_signed();
@@ -45,6 +64,11 @@ impl Consumer {
         let joined = match self.chunks.note(delivery) {
             Some(last) => Box::pin(self.in_place_of(last, delivery.base_offset)).await?,
             None => None,
+        };
+        let opened_bytes = self.bytes_to_open(delivery);
+        let turn = match outgrows_turn(delivery.payload.len() as u64, opened_bytes) {
+            true => Some(Box::pin(Self::turn_to_open(&self.log, opened_bytes)).await),
+            false => None,
         };
         let mut found = match joined {
             Some(entries) => entries,
@@ -70,7 +94,7 @@ impl Consumer {
             found = split;
         }
         let redelivery_count = delivery.attempt.checked_sub(1).filter(|count| *count > 0);
-        for Entry { offset, count, ack_set, frame, is_extra_chunk } in found {
+        for Entry { offset, count, ack_set, mut frame, is_extra_chunk } in found {
             self.delivered_below = offset + u64::from(count);
             if offset < self.rewound_from && self.unacked.count_of(offset).is_none() {
                 self.grant(if is_extra_chunk { 0 } else { count.into() }, None);
@@ -88,6 +112,9 @@ impl Consumer {
             if !message.ack_set.is_empty() && form.shows_settled {
                 message.ack_set.clear();
                 self.permits_owed += i64::from(count) - messages.cast_signed();
+            }
+            if let Some(turn) = &turn {
+                turn.attach(&mut frame);
             }
             self.log.client.out.message(&message, frame);
         }
