@@ -5,9 +5,11 @@ use geminga_core::{BoxedCall, CoreHandle, Refusal, Session, Topic};
 use geminga_proto::{
     admin::v1::{ConfigureKafkaTopicRequest, ConfigureKafkaTopicResponse},
     names::TopicName,
+    reason::Reason,
     storage::v1::KafkaTopic,
     v1::Policies,
 };
+use geminga_runtime::boxed;
 
 use super::{Changes, Kept, Said, Surroundings, apply, check_level, shown, surroundings};
 use crate::{Kafka, failure::Failure};
@@ -86,7 +88,14 @@ fn configure<'a>(
         }
         let mut changes: Changes = unset.into_iter().map(|name| (name, None)).collect();
         changes.extend(set.into_iter().map(|(name, value)| (name, Some(value))));
-        let topic = session.stored_topic(&TopicName::parse(&name)?).await?;
+        let name = TopicName::parse(&name)?;
+        let topic = match session.stored_topic(&name).await {
+            Err(missing) if validate_only && missing.reason == Reason::TopicNotFound => {
+                check_for_new_topic(&kafka.core, session, &name, &changes).await?;
+                return Err(missing);
+            }
+            found => found?,
+        };
         let edit = Edit::new(&kafka.core, session, &topic, changes).await?;
         let (said, own) = edit.tried().map_err(|why| Refusal::request(why.message))?;
         let before = &topic.kafka.configs;
@@ -100,4 +109,20 @@ fn configure<'a>(
         changed.retain(|name| before.get(name) != said.get(name) || old.get(name) != new.get(name));
         Ok(ConfigureKafkaTopicResponse { configs: new.into_iter().collect(), changed })
     })
+}
+
+/// Refuses a configuration that a new topic could not have, so that a caller learns of a mistake before it creates the topic.
+#[boxed]
+async fn check_for_new_topic(
+    core: &CoreHandle,
+    session: &Session,
+    name: &TopicName,
+    changes: &Changes,
+) -> Result<(), Refusal> {
+    // Without its namespace the topic is just missing.
+    let Ok(around) = surroundings(core, session, name, None).await else { return Ok(()) };
+    let mut said = Said::new();
+    apply(changes, (&mut said, &mut Policies::default()), &around)
+        .map_err(|why| Refusal::request(why.message))?;
+    check_level(core, &Said::new(), &said).await
 }
