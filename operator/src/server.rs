@@ -144,6 +144,15 @@ pub struct DrainFacts {
     pub proven: bool,
 }
 
+/// A resource, with the state that no spec declares.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inspected {
+    /// None if it does not exist.
+    pub found: Option<Found>,
+    /// Kafka or Pulsar producers have placed the topic's keys by a hash of their own.
+    pub custom_key_placement: bool,
+}
+
 /// One cluster. Every call ends within the timeout it was made with.
 #[async_trait]
 pub trait Server: Users + Send + Sync {
@@ -153,6 +162,10 @@ pub trait Server: Users + Send + Sync {
     async fn drain_bookie(&self, id: &str, cancel: bool) -> Result<(), ServerError>;
     /// Returns the resource that exists on the server under this resource's name.
     async fn find(&self, resource: &ServerResource) -> Result<Option<Found>, ServerError>;
+    /// As [`Self::find`], with the resource's state.
+    async fn inspect(&self, resource: &ServerResource) -> Result<Inspected, ServerError> {
+        Ok(Inspected { found: self.find(resource).await?, ..Inspected::default() })
+    }
     /// Creates it. Idempotent for equal parameters.
     async fn create(&self, resource: &ServerResource) -> Result<(), ServerError>;
     /// Changes what can be changed.
@@ -408,6 +421,20 @@ impl Server for AdminServer {
         }
     }
 
+    async fn inspect(&self, resource: &ServerResource) -> Result<Inspected, ServerError> {
+        let ServerResource::Topic { name, .. } = resource else {
+            return Ok(Inspected { found: self.find(resource).await?, ..Inspected::default() });
+        };
+        match self.call(self.admin.topic(name)).await {
+            Ok(topic) => Ok(Inspected {
+                custom_key_placement: topic.custom_key_placement,
+                found: Some(found_topic(topic)),
+            }),
+            Err(error) if error.reason().is_some_and(is_not_found) => Ok(Inspected::default()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     async fn create(&self, resource: &ServerResource) -> Result<(), ServerError> {
         Ok(self.call(self.make(resource)).await?)
     }
@@ -582,19 +609,7 @@ impl AdminServer {
                     default_queue_type,
                 }
             }
-            ServerResource::Topic { name, .. } => {
-                let topic = admin.topic(name).await?;
-                let layout = topic.layout.unwrap_or_default();
-                Found::Topic {
-                    strict_publish: topic.strict_publish,
-                    segments: u32::try_from(layout.segments.len()).unwrap_or(u32::MAX),
-                    partitioner: match layout.partitioner() {
-                        wire::Partitioner::Unspecified => Partitioner::Ranges,
-                        wire::Partitioner::Kafka => Partitioner::Kafka,
-                        wire::Partitioner::Pulsar => Partitioner::Pulsar,
-                    },
-                }
-            }
+            ServerResource::Topic { name, .. } => found_topic(admin.topic(name).await?),
             ServerResource::Subscription { topic, name, .. } => {
                 let found = admin.subscription(topic, name).await?;
                 let queue = Box::new(Queue::of_wire(found.queue.unwrap_or_default()));
@@ -651,6 +666,19 @@ impl AdminServer {
                 admin.delete_subscription(topic, name).await
             }
         }
+    }
+}
+
+fn found_topic(topic: pb::Topic) -> Found {
+    let layout = topic.layout.unwrap_or_default();
+    Found::Topic {
+        strict_publish: topic.strict_publish,
+        segments: u32::try_from(layout.segments.len()).unwrap_or(u32::MAX),
+        partitioner: match layout.partitioner() {
+            wire::Partitioner::Unspecified => Partitioner::Ranges,
+            wire::Partitioner::Kafka => Partitioner::Kafka,
+            wire::Partitioner::Pulsar => Partitioner::Pulsar,
+        },
     }
 }
 

@@ -10,8 +10,9 @@ use serde::Deserialize;
 
 use crate::crd::{Compatibility, PolicyValues, Schema, SchemaKind};
 
-const COMPATIBILITY: &str = "compatibility";
-const LENIENT: &str = "lenient";
+/// A subject's settings, as the wire and the spec name them.
+pub(crate) const COMPATIBILITY: &str = "compatibility";
+pub(crate) const LENIENT: &str = "lenient";
 
 /// The desired version of a subject.
 #[derive(Clone, Debug, PartialEq)]

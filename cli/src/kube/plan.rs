@@ -25,7 +25,7 @@ use crate::{Code, Failure, Format, Global, output};
 /// Objects whose plans are made at a time.
 const AT_ONCE: usize = 8;
 /// Every kind, in the order in which their plans are shown.
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     "gemingacluster",
     "bookiepool",
     "gemingaconnection",
@@ -36,6 +36,7 @@ const KINDS: [&str; 15] = [
     "schema",
     "grant",
     "principal",
+    "gemingaaccess",
     "amqppolicy",
     "amqpexchange",
     "amqpqueue",
@@ -142,7 +143,9 @@ async fn everything(access: &Access) -> Result<Vec<Subject>, Failure> {
             dynamic(access, &resource, &access.namespace)
         };
         let mut found: kube::Result<Vec<DynamicObject>> = all(&api, "").await;
-        if matches!(kind, "schema" | "mirror" | "grant" | "principal") || kind.starts_with("amqp") {
+        if matches!(kind, "schema" | "mirror" | "grant" | "principal" | "gemingaaccess")
+            || kind.starts_with("amqp")
+        {
             found = access::if_offered(found);
         }
         let found = found.map_err(access::of_our_kinds)?;

@@ -54,7 +54,7 @@ pub struct Context {
     pub resync: Duration,
 }
 
-/// What keeps reconciliations from working on the same resource.
+/// Keeps reconciliations from working on the same resource.
 #[derive(Clone, Debug, Default)]
 pub struct Turns {
     /// By a name of what they work at.
@@ -63,7 +63,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// What all objects declare, which decides whose resource it is.
+    /// The declarations of all objects, which decide who owns a resource.
     pub(crate) fn declarations(&self) -> &Declarations {
         &self.declarations
     }

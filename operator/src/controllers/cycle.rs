@@ -3,6 +3,7 @@
 use std::{fmt::Display, future::Future, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt;
+use geminga_runtime::clock::Timestamp;
 use kube::{
     ResourceExt,
     core::object::HasStatus,
@@ -57,6 +58,11 @@ pub(crate) trait Controlled: Ours + HasStatus<Status: Status> {
         None
     }
 
+    /// The time until its plan changes without any event.
+    fn due_in(&self, _marks: &Marks, _now: Timestamp) -> Option<Duration> {
+        None
+    }
+
     /// For a step whose failure stops no other step: the reason under which the plan reports it. The failure replaces only a report
     /// with that reason.
     fn optional(_action: &Self::Action) -> Option<Reason> {
@@ -108,7 +114,7 @@ pub(crate) async fn turn<K: Controlled + Send + Sync>(
         Ok(Ok(Ok(Some(turned)))) => {
             let state = state(&turned.report);
             context.metrics.on_state(&kind, &namespace, &name, Some(state));
-            (state.as_str(), Ok(Action::requeue(pause::<K>(&turned, &context))))
+            (state.as_str(), Ok(Action::requeue(pause::<K>(&turned, &context).min(turned.due_in))))
         }
         Ok(Ok(Ok(None))) => {
             context.metrics.on_state(&kind, &namespace, &name, None);
@@ -136,6 +142,8 @@ struct Turned {
     report: StatusReport,
     /// The time for which the object has been reconciling, or not reconciling.
     for_so_long: Duration,
+    /// See [`Controlled::due_in`].
+    due_in: Duration,
 }
 
 /// The requeue delay without an event: short while work is in progress, otherwise the resync interval, reduced by up to a fifth to
@@ -172,6 +180,8 @@ async fn whole_turn<K: Controlled + Send + Sync>(
     let Some(object) = kubernetes.get::<K>(&name).await? else { return Ok(None) };
     let marks = Marks::of(object.meta());
     let before = object.before();
+    // Before the plan, so that a time that passes during this turn is not missed.
+    let due_in = object.due_in(&marks, context.clock.now()).unwrap_or(Duration::MAX);
     let Planned { actions, mut status, mut report } = match object.plan(&marks, context).await {
         Ok(planned) => planned,
         Err(error) => {
@@ -232,7 +242,7 @@ async fn whole_turn<K: Controlled + Send + Sync>(
         let about = object.object_ref(&());
         context.tell(&about, EventType::Warning, report.reason, report.message.clone()).await;
     }
-    Ok(Some(Turned { report, for_so_long }))
+    Ok(Some(Turned { report, for_so_long, due_in }))
 }
 
 /// Whether it is stalled, or warned of, for another reason than before.

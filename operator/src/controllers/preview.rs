@@ -16,8 +16,8 @@ use super::{
 use crate::{
     crd::{
         AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
-        Condition, GemingaCluster, GemingaClusterSpec, GemingaConnection, Grant, Mirror, Principal,
-        Schema, StatusReport, Subscription, Tenant, Topic, TopicNamespace,
+        Condition, GemingaAccess, GemingaCluster, GemingaClusterSpec, GemingaConnection, Grant,
+        Mirror, Principal, Schema, StatusReport, Subscription, Tenant, Topic, TopicNamespace,
     },
     metrics::Metrics,
     server::SharedServers,
@@ -122,6 +122,7 @@ objects!(
     Schema,
     Grant,
     Principal,
+    GemingaAccess,
     AmqpPolicy,
     AmqpExchange,
     AmqpQueue,

@@ -7,9 +7,9 @@ use geminga_operator::{
     controllers::pods::{image, why_not_ready},
     crd::{
         AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, BookiePool, ClusterKind, ClusterRef,
-        Condition, ConditionStatus, ConditionType, DrainNote, GemingaCluster, GemingaConnection,
-        Grant, Mirror, Principal, Reason, Schema, Subscription, Tenant, Topic, TopicNamespace,
-        UpgradeStatus,
+        Condition, ConditionStatus, ConditionType, DrainNote, GemingaAccess, GemingaCluster,
+        GemingaConnection, Grant, Mirror, Principal, Reason, Schema, Subscription, Tenant, Topic,
+        TopicNamespace, UpgradeStatus,
     },
     server_resource::Described,
     workloads::CLUSTER_LABEL,
@@ -167,7 +167,11 @@ impl Said {
         let find = |type_| conditions.iter().find(|condition| condition.type_ == type_);
         let holding = |type_| find(type_).filter(|found| found.status == ConditionStatus::True);
         let stalled = holding(ConditionType::Stalled);
-        let Some(ready) = find(ConditionType::Ready) else { return Self::unseen() };
+        // A stopped object has no Ready. Its other conditions are false, and have the reason.
+        let stopped = || conditions.iter().find(|condition| condition.reason == Reason::Stopped);
+        let Some(ready) = find(ConditionType::Ready).or_else(stopped) else {
+            return Self::unseen();
+        };
         if ready.observed_generation < meta.generation.unwrap_or_default() {
             return Self::unseen();
         }
@@ -292,6 +296,13 @@ impl State {
         for object in if_offered(all(&access.api::<Mirror>(), "").await)? {
             let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());
             self.count(ObjectState::new(&object, conditions), &object.spec.cluster_ref, name);
+        }
+        for object in if_offered(all(&access.api::<GemingaAccess>(), "").await)? {
+            let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());
+            let cluster = &object.spec.cluster_ref;
+            if cluster.namespace == access.namespace {
+                self.count(ObjectState::new(&object, conditions), &cluster.local(), name);
+            }
         }
         for object in if_offered(all(&access.api::<Schema>(), "").await)? {
             let conditions = object.status.as_ref().map(|status| status.conditions.as_slice());

@@ -8,10 +8,11 @@ pub(super) mod user;
 use kube::ResourceExt;
 
 use self::{
-    plan::{Action, Observed, plan, wished},
+    plan::{Action, Observed, plan, plan_for_tagged, wished},
     user::User,
 };
 use super::{
+    client_access::is_tagged,
     context::{Context, Error, Reached},
     cycle::{Controlled, Planned},
     marks::Marks,
@@ -72,8 +73,17 @@ async fn planned<K: Ruling>(
     marks: &Marks,
     context: &Context,
 ) -> Result<Planned<Action, AccessStatus>, Error> {
-    let observed = observe(object, marks, context).await?;
-    let mut decided = plan(object, marks, &observed, context.clock.now());
+    let namespace = object.namespace().unwrap_or_default();
+    let is_left_alone = marks.paused || (marks.dry_run && marks.deleting_since_ms.is_some());
+    let mut decided = if !is_left_alone
+        && is_tagged(object.principal(), &namespace, object.cluster_ref(), context).await?
+        && let Some(refused) = plan_for_tagged(object, marks)
+    {
+        refused
+    } else {
+        let observed = observe(object, marks, context).await?;
+        plan(object, marks, &observed, context.clock.now())
+    };
     let secret = object.status().and_then(|status| status.secret.clone());
     // The Secret comes last, so that no client logs in before its user has its home.
     if let Some(spec) = object.secret()
@@ -87,7 +97,6 @@ async fn planned<K: Ruling>(
             Err(error) => decided.report = error.report(),
         }
     }
-    let namespace = object.namespace().unwrap_or_default();
     if decided.actions.iter().any(Action::sets_user)
         && let Some(report) =
             awaited_user(object.principal(), &namespace, object.cluster_ref(), context).await?

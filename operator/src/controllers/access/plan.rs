@@ -91,6 +91,23 @@ pub(super) fn wished(object: &impl Ruling, marks: &Marks) -> Rules {
     }
 }
 
+/// Decides for an object that names the user of a GemingaAccess. That object decides about grants and the home, so this one forgets
+/// its own. None: it is being deleted, and has something else to take back.
+pub(super) fn plan_for_tagged(object: &impl Ruling, marks: &Marks) -> Option<Plan> {
+    let mut held = object.held();
+    held.retain(|rule| !matches!(rule, Rule::Grant(_) | Rule::Home(..)));
+    let is_empty = held.is_empty() && !object.holds_secret();
+    let why = format!(
+        "{} belongs to a GemingaAccess, so this object changes nothing: edit that GemingaAccess, or name another user",
+        object.principal()
+    );
+    (is_empty || marks.deleting_since_ms.is_none()).then(|| Plan {
+        actions: Vec::from_iter((is_empty && marks.finalizer).then_some(Action::Finalizer(false))),
+        report: StatusReport::stalled(false, Reason::Conflict, why),
+        held,
+    })
+}
+
 /// Decides.
 #[must_use]
 pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Timestamp) -> Plan {

@@ -1,4 +1,4 @@
-//! Which user a GemingaAccess has, and which grants its cluster allows it. Pure.
+//! The user of a GemingaAccess, and the grants that its cluster allows it. Pure.
 
 use geminga_proto::{
     access::{Grant, Principal, Role, Scope},
@@ -33,7 +33,7 @@ pub(super) fn namespace_of(user: &Principal) -> Option<&str> {
 /// For whom the operator created a user. It is a tag of the user, so it outlives the object and the operator's rights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Owner {
-    /// The cluster's id. A standby has copies of its source's users, which are not its operator's to delete.
+    /// The cluster's id. A standby has copies of its source's users, with the source's id.
     pub(super) cluster: String,
     /// The object's uid.
     pub(super) object: String,

@@ -10,7 +10,7 @@ use kube::{Api, ResourceExt};
 
 use super::{
     allowance::{Owner, Request, refused_namespace, user_of},
-    plan::{Found, Plan, Step, plan},
+    plan::{Found, Plan, Step, on_hold, plan},
 };
 use crate::{
     access_rule::Rules,
@@ -91,14 +91,41 @@ pub(super) async fn find(server: &dyn Server, user: &Principal) -> Result<Found,
     Ok(Found { name: user.clone(), record, grants })
 }
 
+/// Whether the user is a copy that a mirror still keeps, which is the source's to change.
+#[boxed]
+pub(super) async fn is_mirrored(
+    cluster: &str,
+    found: &Found,
+    server: &dyn Server,
+) -> Result<bool, ServerError> {
+    Ok(found.is_copy(cluster) && found.is_mirrored(&server.mirrors().await?))
+}
+
 #[boxed]
 async fn planned(object: &GemingaAccess, marks: &Marks, context: &Context) -> Result<Plan, Error> {
-    let only = |report| Plan { steps: Vec::new(), report, held: Rules::new() };
     // `revoke.rs` deletes the user of an object that is being deleted, or whose namespace is not allowed.
     if marks.deleting_since_ms.is_some() {
         return Ok(only(StatusReport::working(false, Reason::Deleting, "it is being deleted")));
     }
     let cluster = cluster_of(object, context).await?;
+    let decided = planned_in(&cluster, object, marks, context).await?;
+    // The steps follow from the cluster's `clientNamespaces`, which its annotations put on hold.
+    let held_back = on_hold(&Marks::of(&cluster.metadata)).filter(|_| !decided.steps.is_empty());
+    Ok(held_back.map_or(decided, only))
+}
+
+/// A plan without steps.
+fn only(report: StatusReport) -> Plan {
+    Plan { steps: Vec::new(), report, held: Rules::new() }
+}
+
+#[boxed]
+async fn planned_in(
+    cluster: &GemingaCluster,
+    object: &GemingaAccess,
+    marks: &Marks,
+    context: &Context,
+) -> Result<Plan, Error> {
     let namespace = object.namespace().unwrap_or_default();
     let Some(allowed) = cluster.spec.client_namespaces.get(&namespace) else {
         return Ok(only(refused_namespace(object)));
@@ -108,7 +135,7 @@ async fn planned(object: &GemingaAccess, marks: &Marks, context: &Context) -> Re
     }
     let name = user_of(object).map_err(Error::Secret)?;
     let request = Request::new(object, &name, allowed);
-    let (user, spec) = (User::of_access(object, &name), object.secret_spec(&cluster));
+    let (user, spec) = (User::of_access(object, &name), object.secret_spec(cluster));
     if cluster.auth_for_clients().is_none() {
         if let Some(refusal) = request.refusal {
             return Ok(only(refusal));
@@ -121,7 +148,7 @@ async fn planned(object: &GemingaAccess, marks: &Marks, context: &Context) -> Re
         }
         return Ok(plan);
     }
-    let (id, server) = (id_of(&cluster)?, context.to_cluster(&cluster).await?);
+    let (id, server) = (id_of(cluster)?, context.to_cluster(cluster).await?);
     let found = find(&*server, &name).await?;
     let noted = object.before().secret;
     let secret = user.plan(&spec, noted.as_ref(), context).await;
@@ -129,7 +156,10 @@ async fn planned(object: &GemingaAccess, marks: &Marks, context: &Context) -> Re
     let decided = plan(id, &uid, &request, &found, secret.map_err(|error| secret_report(&error)));
     let named = &object.spec.cluster_ref;
     if decided.steps.contains(&Step::Credentials(Action::Issue))
-        && awaited_user(name.as_str(), &named.namespace, &named.local(), context).await?.is_some()
+        && (is_mirrored(id, &found, &*server).await?
+            || awaited_user(name.as_str(), &named.namespace, &named.local(), context)
+                .await?
+                .is_some())
     {
         let why = "waiting until the cluster's Mirror is writable, since a standby gets its users from the source";
         let waits = StatusReport::working(false, Reason::Applying, why);
@@ -160,23 +190,44 @@ async fn take(
             user.write_addresses(&object.secret_spec(&cluster), context).await?;
         }
         Step::Credentials(_) => user.update(&object.secret_spec(&cluster), so_far, context).await?,
-        Step::CreateUser(name) => {
-            let namespace =
-                namespace_object(&object.namespace().unwrap_or_default(), context).await;
-            let owner = Owner {
-                cluster: id_of(&cluster)?.to_owned(),
-                object: object.uid().unwrap_or_default(),
-                namespace: namespace.ok().flatten().and_then(|it| it.uid()).unwrap_or_default(),
-            };
-            let tags = Some(UserTags { tags: vec![owner.tag()] });
-            let request = SetUserRequest { name: name.to_string(), tags, ..Default::default() };
-            context.to_cluster(&cluster).await?.set_user(request).await?;
+        Step::CreateUser(name) => tag(object, name, &cluster, context).await?,
+        Step::AdoptUser(name) => {
+            // The status lists the tokens that the end of the grace period revokes. A crash after the new tag must forget none.
+            let copy = context.to_cluster(&cluster).await?.user(name).await?;
+            let noted = so_far.secret.get_or_insert_default();
+            noted.token_hashes = copy.tokens.into_iter().map(|token| token.hash).collect();
+            noted.credentials.clear();
+            noted.version.clear();
+            let namespace = object.namespace().unwrap_or_default();
+            let kubernetes = Namespace::new(&context.client, &namespace);
+            kubernetes.write_status::<GemingaAccess>(&object.name_any(), so_far).await?;
+            tag(object, name, &cluster, context).await?;
         }
         Step::Add(rule) => context.to_cluster(&cluster).await?.set_rule(rule, true).await?,
         Step::Remove(_) | Step::DeleteUser(_) => {
             revoke(&*context.to_cluster(&cluster).await?, step).await?;
         }
     }
+    Ok(())
+}
+
+/// Marks the user as this object's, and creates it if it is missing.
+#[boxed]
+async fn tag(
+    object: &GemingaAccess,
+    user: &Principal,
+    cluster: &GemingaCluster,
+    context: &Context,
+) -> Result<(), Error> {
+    let namespace = namespace_object(&object.namespace().unwrap_or_default(), context).await;
+    let owner = Owner {
+        cluster: id_of(cluster)?.to_owned(),
+        object: object.uid().unwrap_or_default(),
+        namespace: namespace.ok().flatten().and_then(|it| it.uid()).unwrap_or_default(),
+    };
+    let tags = Some(UserTags { tags: vec![owner.tag()] });
+    let request = SetUserRequest { name: user.to_string(), tags, ..Default::default() };
+    context.to_cluster(cluster).await?.set_user(request).await?;
     Ok(())
 }
 

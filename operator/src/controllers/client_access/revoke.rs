@@ -16,11 +16,14 @@ use tokio::time::{Instant, timeout};
 use super::{
     KIND,
     allowance::namespace_of,
-    plan::{Declared, Found, revocations},
-    reconcile::{RIGHTS, find, id_of, lock_name, namespace_object, revoke},
+    plan::{Declared, Found, on_hold, revocations},
+    reconcile::{RIGHTS, find, id_of, is_mirrored, lock_name, namespace_object, revoke},
 };
 use crate::{
-    controllers::context::{Context, Error, RETRY},
+    controllers::{
+        context::{Context, Error, RETRY},
+        marks::Marks,
+    },
     crd::{GemingaAccess, GemingaCluster, Reason},
     kubernetes::Namespace,
     server::{Server, ServerError},
@@ -58,6 +61,9 @@ pub(super) async fn check_cluster(
 
 #[boxed]
 async fn check(cluster: &GemingaCluster, context: &Context) -> Result<(), Error> {
+    if Marks::of(cluster.meta()).paused {
+        return Ok(());
+    }
     let mut namespaces = BTreeMap::new();
     for namespace in cluster.spec.client_namespaces.keys() {
         namespaces.insert(namespace.as_str(), declared(cluster, namespace, context).await);
@@ -80,6 +86,10 @@ async fn check(cluster: &GemingaCluster, context: &Context) -> Result<(), Error>
         if let Some(user) = users.get_mut(&grant.principal) {
             user.grants.push(grant);
         }
+    }
+    if users.values().any(|found| found.is_copy(id)) {
+        let mirrors = server.mirrors().await?;
+        users.retain(|_, found| !(found.is_copy(id) && found.is_mirrored(&mirrors)));
     }
     // One user's failure must not keep the others' credentials valid.
     let mut outcome = Ok(());
@@ -107,16 +117,24 @@ async fn check_user(
     let cluster = Namespace::new(&context.client, &namespace).get::<GemingaCluster>(&name).await?;
     let Some((cluster, of_user)) = cluster.zip(namespace_of(user)) else { return Ok(()) };
     let found = find(server, user).await?;
+    if is_mirrored(id_of(&cluster)?, &found, server).await? {
+        return Ok(());
+    }
     let allowed = cluster.spec.client_namespaces.get(of_user);
     let objects = match allowed {
         Some(_) => Some(declared(&cluster, of_user, context).await),
         None => None,
     };
     for step in revocations(id_of(&cluster)?, &found, allowed.zip(objects.as_ref())) {
+        let about = cluster.object_ref(&());
+        if let Some(held) = on_hold(&Marks::of(cluster.meta())) {
+            let note = format!("{}: would {step}", held.message);
+            context.tell(&about, EventType::Normal, held.reason, note).await;
+            continue;
+        }
         revoke(server, &step).await?;
         tracing::info!(namespace, name, %step, "access revoked");
         context.metrics.on_action(KIND);
-        let about = cluster.object_ref(&());
         context.tell(&about, EventType::Normal, Reason::Deleting, step.to_string()).await;
     }
     Ok(())

@@ -98,10 +98,8 @@ fn a_user_is_tagged_first_and_inherits_nothing() {
     let creates = "create U, add grant U view own, issue the credentials of its Secret";
     let absent = Found { record: pb::Principal::default(), ..found(None, &[]) };
     assert_eq!(planned(&request, &absent, None), (creates.into(), Reason::Applying));
-    for owner in [("c1", "earlier"), ("another", "o1")] {
-        let steps = planned(&request, &found(Some(owner), &["view"]), None).0;
-        assert_eq!(steps, format!("delete U, {creates}"));
-    }
+    let steps = planned(&request, &found(Some(("c1", "earlier")), &["view"]), None).0;
+    assert_eq!(steps, format!("delete U, {creates}"));
     let ours = found(Some(("c1", "o1")), &["view"]);
     assert_eq!(planned(&request, &ours, None), (String::new(), Reason::AsSpecified));
     let foreign = found(None, &["manage"]);
@@ -135,8 +133,50 @@ fn a_user_is_deleted_only_if_its_object_is_certainly_gone_or_not_allowed() {
         assert_eq!(words(&steps), expected, "{declared:?}");
     }
     assert_eq!(words(&revocations("c1", &ours, None)), "delete U");
-    assert_eq!(revocations("standby", &ours, None), []);
     assert_eq!(revocations("c1", &found(None, &["manage"]), None), []);
+}
+
+#[test]
+fn a_copied_user_is_adopted_and_loses_nothing_before() {
+    let request = request(&[("view", "own"), ("publish", "own")], &[]);
+    let copy = found(Some(("source", "o9")), &["view", "consume"]);
+    let adopts = "adopt U, remove grant U consume own, add grant U publish own, issue the credentials of its Secret";
+    assert_eq!(planned(&request, &copy, None), (adopts.into(), Reason::Applying));
+    assert_eq!(planned(&request, &copy, Some(Reason::Applying)).0, "");
+}
+
+#[test]
+fn the_allowance_binds_a_copied_user_that_has_no_object_here() {
+    let (copy, allowed) = (found(Some(("source", "o9")), &["view", "manage"]), allowance(&[]));
+    for declared in [Declared::Objects([].into()), Declared::Unknown(Some("n2".into()))] {
+        let steps = revocations("c1", &copy, Some((&allowed, &declared)));
+        assert_eq!(words(&steps), "remove grant U manage own");
+    }
+    assert_eq!(words(&revocations("c1", &copy, None)), "delete U");
+}
+
+#[test]
+fn a_copied_user_is_its_sources_until_its_mirror_is_writable() {
+    use pb::MirrorState::{Copying, Failing, Forced, Switching, Writable};
+    let copy = found(Some(("source", "o9")), &["view"]);
+    for (state, source, namespace, is_mirrored) in [
+        (Copying, "source", "acme/shop", true),
+        (Failing, "", "own/a", true),
+        (Switching, "source", "own/a", true),
+        (Copying, "third", "acme/shop", false),
+        (Writable, "source", "own/a", false),
+        (Forced, "source", "own/a", false),
+    ] {
+        let of = pb::GemingaSource { namespaces: vec![namespace.into()], ..Default::default() };
+        let source_spec = Some(pb::mirror_spec::Source::Geminga(of));
+        let mirror = pb::Mirror {
+            spec: Some(pb::MirrorSpec { source: source_spec, ..Default::default() }),
+            state: state.into(),
+            source_cluster_id: source.into(),
+            ..Default::default()
+        };
+        assert_eq!(copy.is_mirrored(&[mirror]), is_mirrored, "{state:?} {source} {namespace}");
+    }
 }
 
 #[test]

@@ -30,7 +30,7 @@ use crate::{
     crd::{GemingaAccess, GemingaCluster},
 };
 
-/// What all controllers of the kind share.
+/// The state that all controllers of the kind share.
 #[derive(Clone)]
 pub(super) struct Watches {
     pub(super) context: Arc<Context>,

@@ -1,8 +1,11 @@
-//! What an object declares on a server, and which server a cluster or a connection stands for. Pure.
+//! The resource that an object declares, and the server that a cluster or a connection stands for. Pure.
 //!
 //! It reads only names, so an object whose spec is otherwise invalid still declares its resource.
 
-use std::fmt::{self, Write as _};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+};
 
 use geminga_proto::{
     access::{KEPT_NAME_BYTES, QUEUE_SUBSCRIPTION},
@@ -11,6 +14,8 @@ use geminga_proto::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+
+use crate::server_schema::{COMPATIBILITY, LENIENT};
 
 pub(super) const CLUSTER: &str = "GemingaCluster";
 pub(super) const CONNECTION: &str = "GemingaConnection";
@@ -59,6 +64,8 @@ pub struct Declaration {
     pub within: Vec<String>,
     /// Another resource that its deletion may delete: a queue's topic.
     pub takes: Option<String>,
+    /// For a Schema, which shares its subject: the settings that it gives it.
+    pub settings: Option<BTreeMap<String, String>>,
     /// Its status says that it owns the resource, and it is not being deleted.
     pub is_owner: bool,
     /// It is being deleted, and so no longer asks for the resource.
@@ -88,10 +95,22 @@ impl Declaration {
             resource,
             within,
             takes,
+            settings: (kind == "Schema").then(|| subject_settings(spec)),
             is_owner: has_claimed && !is_deleting,
             is_deleting,
         })
     }
+
+    /// Whether two objects of the same resource would undo each other's changes.
+    pub(super) fn contends_with(&self, other: &Self) -> bool {
+        let (Some(ours), Some(theirs)) = (&self.settings, &other.settings) else { return true };
+        ours.iter().any(|(name, value)| theirs.get(name).is_some_and(|their| their != value))
+    }
+}
+
+fn subject_settings(spec: &Value) -> BTreeMap<String, String> {
+    let given = [COMPATIBILITY, LENIENT].into_iter().filter(|name| !spec[*name].is_null());
+    given.map(|name| (name.to_owned(), spec[name].to_string())).collect()
 }
 
 fn ready(status: &Value) -> &Value {

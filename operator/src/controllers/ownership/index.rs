@@ -104,10 +104,24 @@ impl Index {
         self.objects.keys().chain(self.clusters.keys())
     }
 
-    /// The other objects that declare this resource, on what is known to be the same server.
+    /// The other objects that contend for this resource, on what is known to be the same server.
     pub fn rivals<'a>(&'a self, me: &'a Declaration) -> impl Iterator<Item = &'a Declaration> {
         let others = self.others(&self.by_resource, &me.resource, me);
-        others.filter(move |other| self.is_same_server(me, other) == Some(true))
+        others.filter(move |other| {
+            me.contends_with(other) && self.is_same_server(me, other) == Some(true)
+        })
+    }
+
+    /// The names of the settings that other owners give this object's subject.
+    pub(super) fn settings_of_others(&self, me: &Declaration) -> BTreeSet<String> {
+        let owners = self
+            .others(&self.by_resource, &me.resource, me)
+            .filter(|other| other.is_owner && self.is_same_server(me, other) == Some(true));
+        owners
+            .filter_map(|other| other.settings.as_ref())
+            .flat_map(BTreeMap::keys)
+            .cloned()
+            .collect()
     }
 
     /// The other object that owns this one's resource.
@@ -116,7 +130,7 @@ impl Index {
         owner_among(me, self.rivals(me))
     }
 
-    /// What keeps this object's resource from being deleted. Any declaration counts, whether or not it owns anything.
+    /// The object that keeps this one's resource from being deleted. Any declaration counts, whether or not it owns anything.
     #[must_use]
     pub fn spares(&self, me: &Declaration) -> Option<Spared> {
         if let Some(rival) = self.rivals(me).next() {
@@ -187,7 +201,8 @@ pub(super) fn owner_among<'a>(
     me: &'a Declaration,
     rivals: impl Iterator<Item = &'a Declaration>,
 ) -> Option<ObjectId> {
-    let owners = rivals.chain([me]).filter(|one| one.is_owner);
+    let owners =
+        rivals.filter(|rival| me.contends_with(rival)).chain([me]).filter(|one| one.is_owner);
     let owner = owners.min_by_key(|&one| (one.created_s, &one.id))?;
     (owner.id != me.id).then(|| owner.id.clone())
 }

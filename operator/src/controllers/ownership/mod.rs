@@ -4,6 +4,8 @@
 //! rights there. Its status records that. So an owner that is paused, invalid or cut off stays the owner, and an object that never
 //! worked blocks nobody. Reconciliations of one resource take turns ([`turn_name`]), so two objects cannot claim it at once.
 //!
+//! Schemas share their subject, since each adds its own version. They are rivals only if they give a setting different values.
+//!
 //! `declaration.rs` and `index.rs` decide, `watched.rs` reads Kubernetes, and this file asks the server.
 
 mod declaration;
@@ -11,6 +13,8 @@ mod index;
 #[cfg(test)]
 mod tests;
 mod watched;
+
+use std::{collections::BTreeSet, time::Duration};
 
 use geminga_proto::access::{Action, Scope};
 use geminga_runtime::boxed;
@@ -94,15 +98,29 @@ pub(super) async fn ownership(
     Ok(part)
 }
 
-/// What keeps the resource of an object that is being deleted.
+/// The names of the settings that other objects give this one's subject.
 #[boxed]
-pub(super) async fn spared(me: &Declaration, context: &Context) -> Result<Option<Spared>, Error> {
+pub(super) async fn settings_of_others(
+    me: &Declaration,
+    context: &Context,
+) -> Result<BTreeSet<String>, Error> {
+    let index = context.turns.declarations().index(&me.id.namespace, context).await?;
+    Ok(index.lock().settings_of_others(me))
+}
+
+/// The object that keeps the resource of one that is being deleted. `overdue`: the time since its grace period has ended.
+#[boxed]
+pub(super) async fn spared(
+    me: &Declaration,
+    overdue: Option<Duration>,
+    context: &Context,
+) -> Result<Option<Spared>, Error> {
     let declarations = context.turns.declarations();
     let index = declarations.index(&me.id.namespace, context).await?;
     if let Some(spared) = index.lock().spares(me) {
         return Ok(Some(spared));
     }
-    let index = declarations.index_for_deletion(&me.id, context).await?;
+    let index = declarations.index_for_deletion(&me.id, overdue, context).await?;
     Ok(index.lock().spares(me))
 }
 

@@ -136,3 +136,26 @@ fn a_queue_is_the_subscription_amqp_of_a_topic_that_another_object_may_own() {
     let index = index_of(&[&queue, &topic, &subscription]);
     assert_eq!((index.owner(&topic), index.owner(&subscription)), (None, Some(queue.id.clone())));
 }
+
+#[test]
+fn schemas_share_a_subject_unless_they_give_a_setting_different_values() {
+    let schema = |name: &str, mut spec: Value| {
+        spec["subject"] = json!("orders");
+        object(&format!("Schema a/{name}"), spec)
+    };
+    let first = owning(schema("first", json!({"text": "1", "compatibility": "Full"})));
+    for (spec, conflicts) in [
+        (json!({"text": "1"}), false),
+        (json!({"text": "2", "compatibility": "Full"}), false),
+        (json!({"text": "2", "lenient": true}), false),
+        (json!({"text": "2", "compatibility": "None"}), true),
+    ] {
+        let second = schema("second", spec);
+        for second in [owning(second.clone()), second] {
+            let index = index_of(&[&first, &second]);
+            assert_eq!(index.owner(&second), conflicts.then(|| first.id.clone()), "{second:?}");
+            assert_eq!(index.owner(&first), None);
+            assert_eq!(Vec::from_iter(index.settings_of_others(&second)), ["compatibility"]);
+        }
+    }
+}

@@ -55,7 +55,7 @@ pub(super) fn kinds() -> [ApiResource; 12] {
     ]
 }
 
-/// What all objects declare.
+/// The declarations of all objects.
 #[derive(Debug, Default)]
 pub(crate) struct Declarations {
     index: SharedIndex,
@@ -198,18 +198,21 @@ impl Declarations {
         }
     }
 
-    /// An index with every object that existed when this one's deletion was requested, which a late watch may not have.
+    /// An index with every object that existed when this one's deletion was requested, or when its grace period ended, `overdue`
+    /// ago. A late watch may not have them.
     #[boxed]
     pub(super) async fn index_for_deletion(
         &self,
         id: &ObjectId,
+        overdue: Option<Duration>,
         context: &Context,
     ) -> kube::Result<SharedIndex> {
         if !self.is_watched() {
             return self.listing(&id.namespace, None, context).await;
         }
         let since = self.state.lock().deleting.get(id).copied().unwrap_or_else(Instant::now);
-        self.listing("", Some(since), context).await
+        let ended = overdue.and_then(|overdue| Instant::now().checked_sub(overdue));
+        self.listing("", Some(since).max(ended), context).await
     }
 
     /// Deletions that wait here share the next listing, so that their number does not multiply the lists.

@@ -1,53 +1,40 @@
 //! Finds out before the first step whether the server would refuse a later one. The definitions check the bounds of policies.
 
-use std::fmt::Write as _;
-
-use geminga_client::Reason as ServerReason;
 use geminga_proto::{
     Feature,
-    access::{Action as Right, KEPT_NAME_BYTES, Scope},
-    names::TopicName,
-    policies::totals,
+    access::{Action as Right, Scope},
+    policies::{FIELDS, Kind},
 };
 use geminga_runtime::boxed;
-use sha2::{Digest, Sha256};
 
 use super::plan::Action;
 use crate::{
     controllers::context::{Context, Error},
-    crd::{ClusterRef, Partitioner, Reason, StatusReport},
-    server::{Server, ServerError},
-    server_resource::{KafkaConfig, ServerResource},
+    crd::{ClusterRef, Reason, StatusReport},
 };
 
-/// Besides a tenant's totals, the policies that only an admin of the cluster may change.
-const LIMITS: [&str; 10] = [
-    "publish_messages_per_s",
-    "publish_bytes_per_s",
-    "deliver_messages_per_s",
-    "deliver_bytes_per_s",
-    "producers_max",
-    "consumers_max",
-    "subscriptions_max",
-    "topics_max",
-    "transaction_timeout_ms_max",
-    "transactions_max",
-];
-
-fn is_total(policy: &str) -> bool {
-    totals().any(|field| field.name == policy)
+fn kind_of(policy: &str) -> Option<Kind> {
+    FIELDS.iter().find(|field| field.name == policy).map(|field| field.kind)
 }
 
-/// The feature level from which a policy can be set.
-fn level_of(policy: &str) -> u32 {
+/// Whether only an admin of the cluster may change the policy.
+fn is_limit(policy: &str) -> bool {
+    matches!(kind_of(policy), Some(Kind::Limit | Kind::Total))
+}
+
+/// The feature that a cluster needs before the policy can be set.
+fn feature_of(policy: &str) -> Option<Feature> {
     match policy {
-        "transaction_timeout_ms_max" | "transactions_max" => Feature::Transactions.level(),
-        "schema_validation" => Feature::Schemas.level(),
-        "deduplication" => Feature::Pulsar.level(),
-        "retention_expires_groups" | "delete_acknowledged" => Feature::RetentionRule.level(),
-        _ if is_total(policy) => Feature::TenantTotals.level(),
-        _ => 0,
+        "transaction_timeout_ms_max" | "transactions_max" => Some(Feature::Transactions),
+        "schema_validation" => Some(Feature::Schemas),
+        "deduplication" => Some(Feature::Pulsar),
+        "retention_expires_groups" | "delete_acknowledged" => Some(Feature::RetentionRule),
+        _ => (kind_of(policy) == Some(Kind::Total)).then_some(Feature::TenantTotals),
     }
+}
+
+fn level_of(policy: &str) -> u32 {
+    feature_of(policy).map_or(0, Feature::level)
 }
 
 /// The report for steps whose policies the server would refuse after another step has changed something.
@@ -76,7 +63,7 @@ pub(super) async fn refusal(
         Some(StatusReport::stalled(false, Reason::ServerRefused, why))
     };
     let server = context.reach(namespace, cluster).await?.server()?;
-    let limit = set.keys().chain(unset).find(|it| LIMITS.contains(&it.as_str()) || is_total(it));
+    let limit = set.keys().chain(unset).find(|name| is_limit(name));
     if let Some(limit) = limit
         && !server.may(Right::Configure, &Scope::Cluster).await?
     {
@@ -101,65 +88,36 @@ pub(super) async fn refusal(
     Ok(None)
 }
 
-/// Carries out [`Action::TryKafka`].
-#[boxed]
-pub(super) async fn try_kafka(
-    server: &dyn Server,
-    topic: &TopicName,
-    partitioner: Option<Partitioner>,
-    set: &KafkaConfig,
-) -> Result<(), ServerError> {
-    let name = trial_name(topic);
-    let trial = ServerResource::Topic {
-        name: name.clone(),
-        segments: None,
-        partitioner,
-        unordered: false,
-        strict_publish: None,
-    };
-    // An account whose grant names only the topic itself learns of a mistake once that exists.
-    if !server.may(Right::Delete, &Scope::Topic(name.clone())).await? {
-        return Ok(());
-    }
-    match server.create(&trial).await {
-        Err(ServerError::Refused { reason: ServerReason::AlreadyExists, .. }) => {}
-        created => created?,
-    }
-    let checked = server.configure_kafka(&name.to_string(), set, &[], true).await;
-    server.delete(&trial).await?;
-    checked.map(drop)
-}
-
-/// It begins as the topic's name does, so a grant on a prefix covers it. It is always the same, so the next try deletes what a crash
-/// has left.
-fn trial_name(topic: &TopicName) -> TopicName {
-    let start = topic.topic().get(..KEPT_NAME_BYTES).unwrap_or(topic.topic());
-    let mut name = format!("{}/{start}~check-", topic.namespace());
-    for byte in Sha256::digest(topic.topic().as_bytes()).iter().take(8) {
-        write!(name, "{byte:02x}").expect("a string takes it");
-    }
-    TopicName::parse(&name).expect("it is short enough")
-}
-
+/// The operator does not link the broker, so these read the broker's rules from its source.
 #[cfg(test)]
 mod tests {
-    use geminga_proto::{names::NAME_BYTES_MAX, policies::FIELDS};
-
     use super::*;
 
+    const RIGHTS: &str = include_str!("../../../../broker/foundations/auth/src/table.rs");
+    const LEVELS: &str = include_str!("../../../../broker/features/admin/src/policies.rs");
+
     #[test]
-    fn every_limit_is_a_policy() {
-        for limit in LIMITS {
-            assert!(FIELDS.iter().any(|field| field.name == limit), "{limit}");
+    fn the_limits_are_those_that_the_server_keeps_for_its_admins() {
+        for field in FIELDS {
+            let is_listed = RIGHTS.contains(&format!("(\"{0}\", set.{0})", field.name));
+            assert_eq!(is_limit(field.name), is_listed || field.kind == Kind::Total, "{field:?}");
         }
     }
 
     #[test]
-    fn the_longest_names_have_trial_topics_of_their_own() {
-        let [one, other] = ["a", "b"].map(|last| {
-            let name = format!("t/n/{}{last}", "x".repeat(NAME_BYTES_MAX - 1));
-            trial_name(&TopicName::parse(&name).expect("a name"))
-        });
-        assert_ne!(one, other);
+    fn each_policy_needs_the_feature_that_the_server_requires() {
+        for field in FIELDS {
+            let mention = match field.kind {
+                Kind::Total => "totals::set_in".to_owned(),
+                _ => format!("set.{}", field.name),
+            };
+            let mut checks = LEVELS.split("\n    if ").skip(1).filter_map(|it| it.split_once('{'));
+            let check = checks.find(|(condition, _)| condition.contains(&mention));
+            let required = check.and_then(|(_, body)| {
+                body.split_once("Feature::")?.1.split(['.', ')']).next().map(str::to_owned)
+            });
+            let ours = feature_of(field.name).map(|feature| format!("{feature:?}"));
+            assert_eq!(ours, required, "{}", field.name);
+        }
     }
 }

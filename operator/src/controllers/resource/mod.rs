@@ -1,16 +1,19 @@
 //! Tenants, namespaces, topics, subscriptions and AMQP's resources: one controller for these kinds.
 
 mod check;
+mod keys;
 mod observe;
 pub mod plan;
 
+use std::time::Duration;
+
 use geminga_client::Reason;
-use geminga_runtime::boxed;
+use geminga_runtime::{boxed, clock::Timestamp};
 use kube::ResourceExt;
 
 use self::{
     observe::{observe, observe_deleted},
-    plan::{Action, Observed, Target, is_field, plan},
+    plan::{Action, Observed, Target, grace, is_field, plan},
 };
 use super::{
     context::{Context, Error},
@@ -32,6 +35,11 @@ impl<K: Described> Controlled for K {
 
     fn alone(&self) -> Option<String> {
         Some(ownership::turn_name(self))
+    }
+
+    fn due_in(&self, marks: &Marks, now: Timestamp) -> Option<Duration> {
+        let waited = now.since(Timestamp(marks.deleting_since_ms?));
+        grace(&self.wish().ok()?.resource).checked_sub(waited)
     }
 
     async fn plan(
@@ -94,14 +102,17 @@ async fn planned(
         Ok(wish)
     });
     let namespace = &me.id.namespace;
+    // Read first, so that a grace period that has ended for the plan has ended for the search for other objects too.
+    let now = context.clock.now();
     let observed = match (marks.deleting_since_ms, &wish) {
-        (Some(_), Ok(wish))
+        (Some(since), Ok(wish))
             if wish.deletion == DeletionPolicy::Delete
                 && marks.finalizer
                 && !marks.paused
                 && !marks.dry_run =>
         {
-            observe_deleted(me, cluster, wish, context).await?
+            let overdue = now.since(Timestamp(since)).checked_sub(grace(&wish.resource));
+            observe_deleted(me, cluster, wish, overdue, context).await?
         }
         // Its deletion changes nothing on the server.
         (Some(_), _) => Observed::nothing(Target::Answers),
@@ -115,7 +126,7 @@ async fn planned(
             }
         }
     };
-    let decided = plan(&wish, marks, &before, &observed, context.clock.now());
+    let decided = plan(&wish, marks, &before, &observed, now);
     if let Some(report) = check::refusal(&decided.actions, namespace, cluster, context).await? {
         return Ok(Planned { actions: Vec::new(), status: before, report });
     }
@@ -155,9 +166,6 @@ async fn take(
 ) -> Result<(), Error> {
     let server = context.reach(namespace, cluster).await?.server()?;
     match action {
-        Action::TryKafka { topic, partitioner, set } => {
-            check::try_kafka(&*server, topic, *partitioner, set).await?;
-        }
         Action::UseKafkaPartitioner(topic) => server.use_kafka_partitioner(topic).await?,
         Action::Create(resource) => server.create(resource).await?,
         Action::Update(resource) => server.update(resource).await?,

@@ -1,5 +1,7 @@
 //! Reads what the plan of a resource needs: the other objects, and the server.
 
+use std::time::Duration;
+
 use geminga_client::Reason;
 use geminga_proto::names::TopicName;
 use geminga_runtime::boxed;
@@ -12,7 +14,7 @@ use crate::{
         ownership::{self, Declaration, Ownership},
     },
     crd::{ClusterRef, ResourceStatus},
-    server::{Server, ServerError},
+    server::{Inspected, Server, ServerError},
     server_resource::{ServerResource, Wish},
 };
 
@@ -49,12 +51,13 @@ pub(super) async fn observe(
     Ok(Observed { ownership, ..observed })
 }
 
-/// For an object whose deletion deletes its resource.
+/// For an object whose deletion deletes its resource. `overdue`: the time since its grace period has ended.
 #[boxed]
 pub(super) async fn observe_deleted(
     me: &Declaration,
     cluster: &ClusterRef,
     wish: &Wish,
+    overdue: Option<Duration>,
     context: &Context,
 ) -> Result<Observed, Error> {
     let found = match context.reach(&me.id.namespace, cluster).await? {
@@ -67,7 +70,7 @@ pub(super) async fn observe_deleted(
         Err(error) => Observed::nothing(Target::Silent(error.to_string())),
         Ok(None) => Observed::nothing(Target::Answers),
         Ok(found) => {
-            let spared = ownership::spared(me, context).await?;
+            let spared = ownership::spared(me, overdue, context).await?;
             Observed { found, spared, ..Observed::nothing(Target::Answers) }
         }
     })
@@ -78,9 +81,10 @@ async fn read(
     wish: &Wish,
     managed: &[String],
 ) -> Result<Observed, ServerError> {
-    let found = server.find(&wish.resource).await?;
+    let Inspected { found, custom_key_placement } = server.inspect(&wish.resource).await?;
     let missing = missing_reference(server, &wish.resource).await?;
-    let mut observed = Observed { found, missing, ..Observed::nothing(Target::Answers) };
+    let mut observed =
+        Observed { found, custom_key_placement, missing, ..Observed::nothing(Target::Answers) };
     let Some(scope) = wish.resource.policy_scope() else { return Ok(observed) };
     let (set, mut unset) = (&wish.kafka_config, Vec::new());
     if observed.found.is_some() {
@@ -94,11 +98,9 @@ async fn read(
         match server.configure_kafka(&scope, set, &unset, true).await {
             // A server without this call has nothing of ours to un-set.
             Err(ServerError::Refused { reason: Reason::InvalidRequest, .. }) if set.is_empty() => {}
+            // The configuration is valid. A server older than 0.5.0 has not checked it, and refuses it after the creation.
             Err(ServerError::Refused { reason: Reason::TopicNotFound, .. })
-                if observed.found.is_none() =>
-            {
-                observed.kafka_unchecked = true;
-            }
+                if observed.found.is_none() => {}
             changes => observed.kafka_changes = changes?,
         }
     }

@@ -1,7 +1,7 @@
 //! Plans the steps for a tenant, namespace, topic, subscription or AMQP resource. Pure.
 //!
 //! ```text
-//! being deleted ──► Retain, or declared by another object: let go │ others declare a part: wait │ Delete: delete, then let go
+//! being deleted ──► Retain, or declared by another object: let go │ others declare a part: wait │ Delete: wait for GRACE, delete, let go
 //!                   │ cluster gone, or waited for LET_GO: let go
 //! otherwise     ──► another object owns it: conflict │ finalizer as the deletion policy needs it ─► create │ update │ conflict
 //!                   ─► policies: note, set, un-set later
@@ -13,6 +13,7 @@ use geminga_proto::names::TopicName;
 use geminga_runtime::clock::Timestamp;
 use serde::Deserialize;
 
+use super::keys;
 use crate::{
     controllers::marks::Marks,
     controllers::ownership::{Ownership, Spared},
@@ -23,11 +24,15 @@ use crate::{
         ConditionStatus, ConditionType, DeletionPolicy, Partitioner, PolicyValues, Reason,
         ResourceStatus, StatusReport, SubscriptionKind,
     },
+    server_amqp::AmqpResource,
     server_resource::{Compared, Found, KAFKA_POLICIES, KafkaConfig, ServerResource, Wish},
 };
 
 /// The time that a deletion waits for an unreachable or refusing server, or for other objects, before the finalizer is removed anyway.
 pub const LET_GO: Duration = Duration::from_secs(300);
+
+/// The time between the deletion of an object and that of its data. Argo CD prunes a renamed object before it applies the new one.
+pub const GRACE: Duration = Duration::from_secs(15);
 
 /// In the status, the names of Kafka's configuration stand among the policies, behind this prefix.
 const KAFKA: &str = "kafka:";
@@ -64,16 +69,16 @@ pub struct Observed {
     /// The names of Kafka's configuration that differ from the spec, or have left it and are still set.
     #[serde(default)]
     pub kafka_changes: Vec<String>,
-    /// The server checks Kafka's configuration only on a topic that exists.
+    /// Kafka or Pulsar producers have placed the topic's keys by a hash of their own.
     #[serde(default)]
-    pub kafka_unchecked: bool,
+    pub custom_key_placement: bool,
     /// The object's part in the resource.
     #[serde(default)]
     pub ownership: Ownership,
-    /// What keeps the resource from being deleted.
+    /// The object that keeps the resource from being deleted.
     #[serde(default)]
     pub spared: Option<Spared>,
-    /// What the spec refers to that does not exist, as a sentence.
+    /// A sentence about something that the spec refers to, and that does not exist.
     #[serde(default)]
     pub missing: Option<String>,
 }
@@ -87,7 +92,7 @@ impl Observed {
             found: None,
             own_policies: PolicyValues::new(),
             kafka_changes: Vec::new(),
-            kafka_unchecked: false,
+            custom_key_placement: false,
             ownership: Ownership::Owner,
             spared: None,
             missing: None,
@@ -108,15 +113,6 @@ pub enum Action {
     Announce(Vec<String>),
     /// Changes nothing. Its event says why the resource is not deleted.
     Keep(String),
-    /// Has the server check Kafka's configuration of a new topic, on an empty topic that is created and deleted for that.
-    TryKafka {
-        /// The topic that is to be created.
-        topic: TopicName,
-        /// Its partitioner.
-        partitioner: Option<Partitioner>,
-        /// The whole configuration in the spec.
-        set: KafkaConfig,
-    },
     /// Ends the refusal of keys on a topic whose Kafka producers have used a partitioner of their own.
     UseKafkaPartitioner(TopicName),
     /// Creates it.
@@ -158,7 +154,6 @@ impl fmt::Display for Action {
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
             Self::Announce(names) => write_announcement(f, names),
             Self::Keep(why) => f.write_str(why),
-            Self::TryKafka { topic, .. } => write!(f, "check the Kafka configuration of {topic}"),
             Self::UseKafkaPartitioner(topic) => write!(f, "switch {topic} to Kafka's partitioner"),
             Self::Create(resource) => write!(f, "create {resource}"),
             Self::Update(resource) => write!(f, "update {resource}"),
@@ -256,7 +251,7 @@ pub fn plan(
     let mut actions = finalizer(wish.deletion, marks);
     let mut report = StatusReport::ready();
     match &observed.found {
-        None => actions.extend(creation(wish, observed)),
+        None => actions.push(Action::Create(wish.resource.clone())),
         Some(found) => {
             let recorded = |field: &str| managed.iter().any(|name| name == field);
             match compare(&wish.resource, found, recorded(TYPE)) {
@@ -269,14 +264,11 @@ pub fn plan(
                     return only(StatusReport::stalled(false, Reason::Conflict, why));
                 }
             }
-            // Only the edit that adds it: an adoption says nothing about the producers.
-            if let ServerResource::Topic { name, partitioner: Some(Partitioner::Kafka), .. } =
-                &wish.resource
-                && matches!(found, Found::Topic { partitioner: Partitioner::Kafka, .. })
-                && is_owner
-                && !recorded(PARTITIONER)
-            {
-                actions.push(Action::UseKafkaPartitioner(name.clone()));
+            let (switch, refusal) =
+                keys::plan(&wish.resource, observed, is_owner && !recorded(PARTITIONER));
+            actions.extend(switch);
+            if !report.stalled {
+                report = refusal.unwrap_or(report);
             }
         }
     }
@@ -348,18 +340,6 @@ fn compare(resource: &ServerResource, found: &Found, has_set_type: bool) -> Comp
     }
 }
 
-fn creation(wish: &Wish, observed: &Observed) -> Vec<Action> {
-    let mut actions = Vec::new();
-    if let ServerResource::Topic { name, partitioner, .. } = &wish.resource
-        && observed.kafka_unchecked
-    {
-        let (topic, set) = (name.clone(), wish.kafka_config.clone());
-        actions.push(Action::TryKafka { topic, partitioner: *partitioner, set });
-    }
-    actions.push(Action::Create(wish.resource.clone()));
-    actions
-}
-
 /// Kafka's names among those of a status.
 pub(super) fn kafka_names(names: &[String]) -> Vec<String> {
     names.iter().filter_map(|name| name.strip_prefix(KAFKA)).map(str::to_owned).collect()
@@ -394,6 +374,15 @@ fn finalizer(deletion: DeletionPolicy, marks: &Marks) -> Vec<Action> {
         (DeletionPolicy::Delete, false) => vec![Action::AddFinalizer],
         (DeletionPolicy::Retain, true) => vec![Action::RemoveFinalizer],
         _ => Vec::new(),
+    }
+}
+
+/// A deletion waits unless the object's spec has everything that it deletes. The period counts from the object's own deletion, so
+/// those of a tree that is deleted together overlap.
+pub(super) fn grace(resource: &ServerResource) -> Duration {
+    match resource {
+        ServerResource::Amqp(AmqpResource::Binding(_) | AmqpResource::Policy(_)) => Duration::ZERO,
+        _ => GRACE,
     }
 }
 
@@ -442,6 +431,14 @@ fn deletion(
                     let why = format!(
                         "the {other} declares something that this deletion could delete: delete that object too, or the resource stays on the server after {} minutes",
                         LET_GO.as_secs() / 60
+                    );
+                    return plan(Vec::new(), &why);
+                }
+                None if waited < grace(&wish.resource) => {
+                    let why = format!(
+                        "the {} is deleted {} seconds after this object, unless another object declares it by then",
+                        wish.resource,
+                        GRACE.as_secs()
                     );
                     return plan(Vec::new(), &why);
                 }

@@ -4,7 +4,7 @@ pub mod plan;
 
 use kube::ResourceExt;
 
-use self::plan::{Action, Observed, Plan, left_alone, plan};
+use self::plan::{Action, Observed, Plan, conflict, left_alone, plan};
 use super::{
     context::{Context, Error, Reached},
     cycle::Controlled,
@@ -43,18 +43,25 @@ impl Controlled for Schema {
 
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         let (wish, cluster) = (SchemaWish::of(self), &self.spec.cluster_ref);
-        let mut part = Ownership::Owner;
+        let (me, mut part) = (ownership::declaration(self), Ownership::Owner);
         if marks.deleting_since_ms.is_none() {
-            let me = ownership::declaration(self);
             let rights = wish.as_ref().map(SchemaWish::rights).unwrap_or_default();
             let is_idle = marks.paused || wish.is_err();
             part = ownership::ownership(&me, cluster, &rights, is_idle, context).await?;
         }
         let only = |report| Plan { actions: Vec::new(), status: self.before(), report };
-        let mut planned = match (part.conflict().or_else(|| left_alone(marks)), wish) {
+        let mut planned = match (conflict(&part).or_else(|| left_alone(marks)), wish) {
             (Some(report), _) => only(report),
             (None, Err(why)) => only(StatusReport::stalled(false, Reason::InvalidSpec, why)),
-            (None, Ok(wish)) => plan(&wish, &self.before(), &observe(self, &wish, context).await?),
+            (None, Ok(wish)) => {
+                // A setting that leaves this spec stays while another object declares it.
+                let (mut before, kept) =
+                    (self.before(), ownership::settings_of_others(&me, context).await?);
+                before
+                    .managed_settings
+                    .retain(|name| wish.settings.contains_key(name) || !kept.contains(name));
+                plan(&wish, &before, &observe(self, &wish, context).await?)
+            }
         };
         let namespace = self.namespace().unwrap_or_default();
         if !planned.actions.is_empty()

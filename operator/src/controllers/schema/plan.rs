@@ -12,6 +12,7 @@ use crate::{
     controllers::{
         Planned,
         marks::Marks,
+        ownership::Ownership,
         policies::{Changes, changes},
     },
     crd::{PolicyValues, Reason, SchemaStatus, StatusReport},
@@ -69,6 +70,15 @@ pub fn left_alone(marks: &Marks) -> Option<StatusReport> {
         ));
     }
     marks.paused.then(|| StatusReport::idle(Reason::Paused, "geminga.io/paused is set"))
+}
+
+/// The report for an object whose settings contradict those of another one.
+pub(super) fn conflict(part: &Ownership) -> Option<StatusReport> {
+    let Ownership::Other(owner) = part else { return None };
+    let why = format!(
+        "the {owner} gives this subject another value of compatibility or lenient, so this object changes nothing: make them equal, or set them in one object only"
+    );
+    Some(StatusReport::stalled(false, Reason::Conflict, why))
 }
 
 /// Decides. `before` is the status that was last written.
