@@ -391,6 +391,21 @@ pub(crate) fn is_known(state: &SegmentState) -> bool {
     state.loaded || state.summarized
 }
 
+/// The consequence of keys that producers have placed by a hash of their own, and the next step.
+fn custom_placement(topic: &Topic, layout: &Layout) -> String {
+    let (cause, name) = ("producers have placed its keys by a hash of their own", &topic.name);
+    let advice = match layout.partitioner() {
+        Partitioner::Kafka => format!(
+            "give every Kafka producer the Java client's partitioner (librdkafka: partitioner=murmur2_random), then run: geminga topic update {name} --partitioner kafka"
+        ),
+        _ if topic.strict_publish => {
+            format!("run: geminga topic update {name} --strict-publish false")
+        }
+        _ => return cause.to_owned(),
+    };
+    format!("{cause}, so keyed publishes of other protocols are refused. To allow them, {advice}")
+}
+
 /// A page for people, everything for programs.
 fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     let layout = topic.layout.clone().unwrap_or_default();
@@ -409,6 +424,11 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
     if !topic.standby_mirror.is_empty() {
         row["standby_mirror"] = topic.standby_mirror.as_str().into();
         name = format!("{name}, on standby: only the mirror {} writes it", topic.standby_mirror);
+    }
+    let mut partitioner = row["partitioner"].as_str().unwrap_or_default().to_owned();
+    if topic.custom_key_placement {
+        row["custom_key_placement"] = true.into();
+        partitioner = format!("{partitioner}; {}", custom_placement(topic, &layout));
     }
     if format != Format::Table {
         return output::document(format, &row);
@@ -438,7 +458,7 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         ("stored", stored),
         ("created", output::time(topic.created_at_ms)),
         ("id", topic.id.to_string()),
-        ("partitioner", row["partitioner"].as_str().unwrap_or_default().to_owned()),
+        ("partitioner", partitioner),
         ("strict publish", topic.strict_publish.to_string()),
         ("layout epoch", row["layout_epoch"].to_string()),
     ])?;

@@ -242,3 +242,14 @@ fn an_unknown_field_of_an_export_is_warned_of_by_a_start_an_import_and_apply() {
         assert!(output.status.success() && notes.contains(warning), "{args:?}: {notes}");
     }
 }
+
+#[test]
+fn a_switch_of_the_partitioner_is_listed_and_an_invalid_configuration_creates_no_topic() {
+    let (_data, server) = server();
+    previewed(&server, &object("Topic", "orders", "segments: 2"));
+    let (rows, _) = previewed(&server, &object("Topic", "orders", "partitioner: Kafka"));
+    assert_eq!(rows[0]["changes"], json!([change("partitioner", Some("Ranges"), "Kafka")]));
+
+    refused(&server, &object("Topic", "table", "kafkaConfig: {cleanup.policy: shred}"), "compact");
+    assert!(!server.run(&["topic", "describe", "table"]).status.success());
+}

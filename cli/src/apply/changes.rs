@@ -46,15 +46,16 @@ pub(super) fn of_resource(wanted: &ServerResource, found: &Found) -> Vec<Change>
             Found::Namespace { default_queue_type: from, .. },
         ) => Vec::from_iter(declared("defaultQueueType", json!(from), json!(to))),
         (
-            ServerResource::Topic { segments, strict_publish, .. },
-            Found::Topic { segments: has, strict_publish: is_strict, .. },
-        ) => {
-            let segments = declared("segments", json!(has), json!(segments));
-            segments
-                .into_iter()
-                .chain(declared("strictPublish", json!(is_strict), json!(strict_publish)))
-                .collect()
-        }
+            ServerResource::Topic { segments, partitioner, strict_publish, .. },
+            Found::Topic { segments: has, partitioner: by, strict_publish: is_strict },
+        ) => [
+            declared("segments", json!(has), json!(segments)),
+            declared("partitioner", json!(by), json!(partitioner)),
+            declared("strictPublish", json!(is_strict), json!(strict_publish)),
+        ]
+        .into_iter()
+        .flatten()
+        .collect(),
         (ServerResource::Subscription { settings, .. }, Found::Subscription(found)) => {
             let from = Value::from(spec_of(found));
             spec_of(settings)

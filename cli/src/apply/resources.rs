@@ -1,8 +1,9 @@
 //! Applies one tenant, namespace, topic, subscription or AMQP object.
 
-use geminga_client::{NamespaceName, namespace_name};
+use geminga_client::{NamespaceName, Reason, namespace_name};
 use geminga_operator::{
     crd::PolicyValues,
+    server::ServerError,
     server_amqp::AmqpResource,
     server_resource::{Compared, Found, KAFKA_POLICIES, ServerResource, Wish},
 };
@@ -128,6 +129,17 @@ impl Run<'_> {
             && !declared.fields.has("spec.start")
         {
             row.warnings.extend(losses::of_default_start(&self.client.admin(), topic, name).await);
+        }
+        let config = &declared.wish.kafka_config;
+        if !config.is_empty() {
+            // The server refuses an invalid configuration before it says that the topic is missing.
+            let checked =
+                self.server.configure_kafka(&resource.full_name(), config, &[], true).await;
+            if let Err(error @ ServerError::Refused { reason: Reason::InvalidRequest, .. }) =
+                checked
+            {
+                return Err(error.into());
+            }
         }
         if !self.is_dry_run {
             self.server.create(resource).await?;
