@@ -245,7 +245,7 @@ fn a_jump_that_its_process_stores_again_counts_once_and_ends_later() {
         (key, own) = (Some(shown.merged_after(own, key)), Some(shown.merged_after(own, own)));
     }
     assert_eq!(key, Some(jump(SLOW + 10_000, START + 3_590_000)));
-    assert_eq!(jump(30_000, START + HOUR).merged_after(own, key).gained_ms, SLOW + 30_000);
+    assert_eq!(jump(30_000, START + 2 * HOUR).merged_after(own, key).gained_ms, SLOW + 30_000);
 }
 
 #[tokio::test(start_paused = true)]
