@@ -8,21 +8,6 @@ use geminga_proto::{admin::v1::Bookie, storage::v1::Broker};
 const NAMED_MAX: usize = 5;
 const RUNBOOK: &str = "docs/runbooks/unavailable-segments.md";
 
-/// The quorum of new ledgers.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Replication {
-    pub ensemble: usize,
-    pub write: usize,
-    pub ack: usize,
-}
-
-impl Replication {
-    /// The fewest writable bookies with which every write set of a new ledger has an ack quorum (W0).
-    pub(crate) fn bookies_needed(self) -> usize {
-        self.ensemble - (self.write - self.ack) * self.ensemble / self.write
-    }
-}
-
 /// Segments that clients cannot use.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unavailable {
@@ -158,13 +143,6 @@ mod tests {
         assert_eq!(found.segments, 9);
         assert!(explained.contains("(1 of 2 needed). Next: free disk space"), "{explained}");
         assert_eq!(Unavailable::find(&[], (0, 2), || 0), None);
-    }
-
-    #[test]
-    fn a_ledger_needs_as_many_bookies_as_leave_no_write_set_short() {
-        let quorums = [(1, 1, 1), (2, 2, 2), (3, 3, 2), (5, 3, 2), (6, 3, 2), (5, 5, 3)];
-        let needed = |(ensemble, write, ack)| Replication { ensemble, write, ack }.bookies_needed();
-        assert_eq!(quorums.map(needed), [1, 2, 2, 4, 4, 3]);
     }
 
     #[test]

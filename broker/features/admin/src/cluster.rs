@@ -32,7 +32,7 @@ use geminga_proto::{
 
 use crate::{
     Admin,
-    availability::{Nodes, Replication, Unavailable},
+    availability::{Nodes, Unavailable},
     bookies,
     drains::{check_id, set_wish},
     ledgers,
@@ -77,13 +77,11 @@ async fn unavailable_segments(
     takers: usize,
 ) -> Result<(u64, String), Refusal> {
     let (cache, quorum) = (&context.metadata_cache, context.ownership.managed().quorum());
-    let replication =
-        Replication { ensemble: quorum.ensemble(), write: quorum.write(), ack: quorum.ack() };
     let brokers: Vec<storage::Broker> =
         brokers.iter().filter_map(|item| storage::Broker::decode_value(item).ok()).collect();
     let count_all =
         || cache.topic_ids().into_iter().map(|id| cache.segment_ids(id).len() as u64).sum();
-    let found = Unavailable::find(&brokers, (takers, replication.bookies_needed()), count_all);
+    let found = Unavailable::find(&brokers, (takers, quorum.bookies_needed()), count_all);
     let Some(found) = found else { return Ok((0, String::new())) };
     let bookies: Vec<_> = bookies::all(context).await?.into_values().collect();
     Ok((found.segments, found.explain(&bookies)))
