@@ -176,6 +176,7 @@ async fn one_object_gives_an_application_its_secret_for_as_long_as_its_namespace
     let stock = Team { release: &release, namespace: "stock" };
     let orders = Box::pin(the_secret_is_all_that_a_client_needs(&shop)).await;
     Box::pin(refusals_change_nothing(&shop, &orders)).await;
+    Box::pin(a_copied_user_is_adopted_with_its_token(&shop, &orders)).await;
     Box::pin(a_deletion_revokes_and_a_failed_list_does_not(&stock)).await;
 
     let (all, client) = (ListParams::default(), release.kubernetes.client.clone());
@@ -186,6 +187,8 @@ async fn one_object_gives_an_application_its_secret_for_as_long_as_its_namespace
     for key in ["password", "secret-key", "token"] {
         assert!(!shown.contains(&orders[key]), "{key}");
     }
+
+    Box::pin(a_cluster_on_hold_revokes_nothing(&shop, &orders)).await;
 
     // A team cannot keep a grant by pausing its object.
     let mut paused = example("GemingaAccess");
@@ -267,6 +270,14 @@ async fn refusals_change_nothing(shop: &Team<'_>, orders: &Entries) {
     assert_eq!((me.grants.len(), release.publish(orders).await), (2, Ok(())));
     shop.declares(&example("GemingaAccess"), "AsSpecified").await;
 
+    let (cluster, user) = (json!({"name": "demo"}), "user:k8s.shop.orders");
+    let grant = json!({"clusterRef": cluster, "principal": user, "role": "view", "scope": "acme"});
+    let principal = json!({"clusterRef": cluster, "name": user, "homeNamespace": "acme/other"});
+    for (kind, spec) in [("Grant", grant), ("Principal", principal)] {
+        release.kubernetes.apply(kind, "rival", spec).await.expect("sound");
+        release.kubernetes.settles(kind, "rival", "False", "Conflict").await;
+    }
+
     let metadata = json!({"name": "taken", "namespace": "shop"});
     let foreign = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"a": "b"}});
     release.kubernetes.make(&foreign).await;
@@ -296,4 +307,55 @@ async fn a_deletion_revokes_and_a_failed_list_does_not(stock: &Team<'_>) {
     let namespaces = Api::<Namespace>::all(release.kubernetes.client.clone());
     namespaces.delete("stock", &now).await.expect("there");
     release.is_revoked(&second).await;
+}
+
+/// The user is as a mirror leaves it on a promoted standby.
+async fn a_copied_user_is_adopted_with_its_token(shop: &Team<'_>, orders: &Entries) {
+    let (release, admin) = (shop.release, shop.release.administrator().await);
+    let user = Principal::parse("user:k8s.shop.copied").expect("a name");
+    let tags = Some(pb::UserTags { tags: vec!["geminga.io/access=source/object/".into()] });
+    let request = pb::SetUserRequest { name: user.to_string(), tags, ..Default::default() };
+    admin.set_user(request).await.expect("created");
+    let mut source = orders.clone();
+    source.insert("token".into(), admin.create_token(&user, None).await.expect("a token").token);
+    let beyond = Grant::parse(user.as_str(), "view", "public").expect("a grant");
+    admin.add_grant(&beyond).await.expect("granted");
+    let application = release.application(&source).await.admin();
+    eventually("the allowance binds it", async || {
+        application.who_am_i().await.ok()?.grants.is_empty().then_some(())
+    })
+    .await;
+
+    let own = shop.joins("copied").await;
+    assert_eq!((release.publish(&source).await, release.publish(&own).await), (Ok(()), Ok(())));
+    let mut ended = access("shop", "copied");
+    ended["spec"]["secret"] = json!({"graceMs": 0});
+    shop.declares(&ended, "AsSpecified").await;
+    release.is_revoked(&source).await;
+    assert_eq!(release.publish(&own).await, Ok(()));
+}
+
+async fn a_cluster_on_hold_revokes_nothing(shop: &Team<'_>, orders: &Entries) {
+    let release = shop.release;
+    let annotate = async |dry_run: Value, paused: Value| {
+        let annotations = json!({"geminga.io/dry-run": dry_run, "geminga.io/paused": paused});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let clusters = release.kubernetes.ours("GemingaCluster");
+        clusters.patch("demo", &PatchParams::default(), &patch).await.expect("patched");
+    };
+    annotate(json!("true"), Value::Null).await;
+    release.set(&format!("{SECURE},{},clientNamespaces.shop.roles={{declare}}", allowance())).await;
+    shop.declares(&example("GemingaAccess"), "DryRun").await;
+    eventually("an event has the step", async || {
+        let events = release.kubernetes.api::<Event>().list(&ListParams::default()).await.ok()?;
+        let step = "would remove grant user:k8s.shop.orders publish";
+        json!(events.items).to_string().contains(step).then_some(())
+    })
+    .await;
+    annotate(Value::Null, json!("true")).await;
+    shop.declares(&example("GemingaAccess"), "Paused").await;
+    assert_eq!(release.publish(orders).await, Ok(()));
+    release.set(&format!("{SECURE},{}", allowance())).await;
+    annotate(Value::Null, Value::Null).await;
+    shop.declares(&example("GemingaAccess"), "AsSpecified").await;
 }

@@ -490,7 +490,14 @@ async fn of_objects_that_are_applied_together_one_owns_the_resource() {
     let queue = json!({"clusterRef": cluster, "name": "same"});
     for (kind, spec) in [("Schema", schema), ("AmqpQueue", queue)] {
         let names = ["a", "b", "c", "d"];
-        let applied = names.map(|name| world.kubernetes.apply(kind, name, spec.clone()));
+        let modes = ["None", "Backward", "Forward", "Full"];
+        let applied = names.into_iter().zip(modes).map(|(name, mode)| {
+            let mut spec = spec.clone();
+            if kind == "Schema" {
+                spec["compatibility"] = json!(mode);
+            }
+            world.kubernetes.apply(kind, name, spec)
+        });
         futures::future::try_join_all(applied).await.expect("sound");
         eventually("one is ready, and the others are conflicts", async || {
             let mut reasons = Vec::new();
@@ -503,6 +510,56 @@ async fn of_objects_that_are_applied_together_one_owns_the_resource() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schemas_of_one_subject_each_add_their_version() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let cluster = json!({"kind": "GemingaConnection", "name": "out"});
+    for (version, kind) in [(1, "int"), (2, "long")] {
+        let spec = json!({
+            "clusterRef": cluster, "subject": "same", "text": json!(kind).to_string(),
+            "compatibility": "Backward",
+        });
+        world.kubernetes.apply("Schema", kind, spec).await.expect("sound");
+        let object = world.kubernetes.settles("Schema", kind, "True", "AsSpecified").await;
+        assert_eq!(object["status"]["version"], version);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_outlives_a_rename_that_prunes_first_and_its_tenant_is_deleted_with_it() {
+    let world = World::with_resync(NO_RESYNC_MS).await;
+    let (kubernetes, name) = (&world.kubernetes, topic_name("acme/shop/orders").expect("a name"));
+    let declare = async |kind: &str, name: &str, mut spec: Value| {
+        spec["clusterRef"] = json!({"kind": "GemingaConnection", "name": "out"});
+        spec["deletionPolicy"] = json!("Delete");
+        kubernetes.apply(kind, name, spec).await.expect("sound");
+        kubernetes.settles(kind, name, "True", "AsSpecified").await;
+    };
+    let prune = async |kind: &str, name: &str| {
+        kubernetes.ours(kind).delete(name, &DeleteParams::default()).await.expect("it is there");
+    };
+    let is_gone = async |kind: &str, name: &str| {
+        eventually(name, async || kubernetes.get(kind, name).await.is_none().then_some(())).await;
+    };
+    let orders = json!({"namespace": "acme/shop", "name": "orders"});
+    declare("Tenant", "acme", json!({})).await;
+    declare("TopicNamespace", "shop", json!({"tenant": "acme"})).await;
+    declare("Topic", "old", orders.clone()).await;
+    let id = world.admin.topic(&name).await.expect("it exists").id;
+
+    prune("Topic", "old").await;
+    kubernetes.settles("Topic", "old", "False", "Deleting").await;
+    declare("Topic", "new", orders).await;
+    is_gone("Topic", "old").await;
+    assert_eq!(world.admin.topic(&name).await.expect("it exists").id, id, "the same topic");
+
+    for (kind, name) in [("Tenant", "acme"), ("TopicNamespace", "shop"), ("Topic", "new")] {
+        prune(kind, name).await;
+    }
+    is_gone("Tenant", "acme").await;
+    world.admin.tenant(name.namespace().tenant()).await.expect_err("it is deleted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -539,7 +596,8 @@ async fn a_topic_whose_configuration_is_refused_is_not_created() {
     world.kubernetes.settles("Topic", "accounts", "True", "AsSpecified").await;
     let namespace = NamespaceName::parse("public/default").expect("a name");
     let topics = world.admin.topics(&namespace).await.expect("listed");
-    assert_eq!(Vec::from_iter(topics.iter().map(|it| &it.name)), ["public/default/accounts"]);
+    let listed = Vec::from_iter(topics.iter().map(|it| (it.name.as_str(), it.id)));
+    assert_eq!(listed, [("public/default/accounts", 1)], "no other topic has ever existed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
