@@ -141,9 +141,22 @@ fn every_value_is_in_its_schema_and_every_template_uses_known_values() {
 }
 
 #[test]
-fn both_charts_merge_pod_templates_with_the_same_file() {
-    let file = |name: &str| chart(&format!("{name}/templates/_pods.tpl"));
-    assert_eq!(file("geminga-operator"), file("geminga-cluster"));
+fn both_charts_merge_pod_templates_and_common_metadata_with_the_same_files() {
+    for shared in ["_pods.tpl", "_common.tpl"] {
+        let file = |name: &str| chart(&format!("{name}/templates/{shared}"));
+        assert_eq!(file("geminga-operator"), file("geminga-cluster"));
+    }
+}
+
+#[test]
+fn every_file_with_objects_adds_the_common_metadata() {
+    for name in ["geminga-operator", "geminga-cluster"] {
+        for (file, text) in templates(&format!("{name}/templates")) {
+            let has_objects = text.lines().any(|line| line.starts_with("apiVersion:"));
+            let last = text.lines().next_back().unwrap_or_default();
+            assert!(!has_objects || last.contains("geminga.objects"), "{file}: see _common.tpl");
+        }
+    }
 }
 
 /// The schema of a kind's spec.
@@ -304,7 +317,7 @@ fn described(schema: &Value, path: &str) {
 }
 
 #[test]
-fn only_certificates_take_a_job_and_every_container_is_restricted() {
+fn only_certificates_and_growing_volumes_take_a_job_and_every_container_is_restricted() {
     let rules = [
         "runAsNonRoot: true",
         "readOnlyRootFilesystem: true",
@@ -322,7 +335,9 @@ fn only_certificates_take_a_job_and_every_container_is_restricted() {
     for name in ["geminga-operator", "geminga-cluster"] {
         for (file, text) in templates(&format!("{name}/templates")) {
             assert!(
-                !text.contains("kind: Job") || file.ends_with("/certificates.yaml"),
+                !text.contains("kind: Job")
+                    || file.ends_with("/certificates.yaml")
+                    || file.ends_with("/etcd-volumes.yaml"),
                 "{file}: what an init Job does hangs or is done twice"
             );
         }

@@ -4,11 +4,15 @@ use std::{fs, path::PathBuf};
 
 use geminga_operator::crd::definitions;
 
-const HEAD: &str = "\
-{{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+/// NAME stands for the name of the file's template.
+const HEAD: &str = r#"{{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "NAME" }}
 {{- if .Values.crds.install }}
-";
-const TAIL: &str = "{{- end }}\n";
+"#;
+const TAIL: &str = r#"{{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "NAME") -}}
+"#;
 
 /// File name and text of every definition, as a template that `helm upgrade` applies and `helm uninstall` leaves.
 fn templates() -> Vec<(String, String)> {
@@ -20,7 +24,9 @@ fn templates() -> Vec<(String, String)> {
             annotations.insert("helm.sh/resource-policy".into(), "keep".into());
             let yaml = serde_saphyr::to_string(&crd).expect("a definition is YAML");
             assert!(!yaml.contains("{{"), "{file}: nothing that helm would take for a template");
-            (file, format!("{HEAD}{yaml}{TAIL}"))
+            let name = format!("operator/crds/{}", crd.spec.names.plural);
+            let [head, tail] = [HEAD, TAIL].map(|part| part.replace("NAME", &name));
+            (file, format!("{head}{yaml}{tail}"))
         })
         .collect()
 }

@@ -3,8 +3,16 @@
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use futures::future::join_all;
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
-use kube::api::{DeleteParams, Patch, PatchParams};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    batch::v1::Job,
+    core::v1::{ConfigMap, PersistentVolumeClaim},
+    storage::v1::StorageClass,
+};
+use kube::{
+    Api,
+    api::{DeleteParams, ListParams, Patch, PatchParams},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -326,4 +334,109 @@ async fn an_upgrade_never_moves_a_cluster_to_an_empty_etcd() {
         assert!(refusal.contains("would move it to an empty etcd"), "{refusal}");
         helm(&["upgrade", release, CLUSTER, before]).expect("the same values are accepted");
     }
+}
+
+async fn allow_expansion(kubernetes: &Kubernetes, allowed: bool) {
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "disk"},
+        "provisioner": "example.test/disk", "allowVolumeExpansion": allowed,
+    });
+    let classes: Api<StorageClass> = Api::all(kubernetes.client.clone());
+    classes.patch("disk", &PatchParams::apply("test"), &Patch::Apply(&class)).await.expect("made");
+}
+
+/// Plays the StatefulSet's controller.
+async fn bind(kubernetes: &Kubernetes, claim: &str, size: &str) {
+    let object = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": claim, "namespace": "messaging"},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"], "storageClassName": "disk",
+            "resources": {"requests": {"storage": size}},
+        },
+    });
+    kubernetes.make(&object).await;
+    provide(kubernetes, claim, size).await;
+}
+
+/// Plays the storage driver.
+async fn provide(kubernetes: &Kubernetes, claim: &str, size: &str) {
+    let status = json!({"status": {"phase": "Bound", "capacity": {"storage": size}}});
+    let (claims, params) = (kubernetes.api::<PersistentVolumeClaim>(), PatchParams::default());
+    claims.patch_status(claim, &params, &Patch::Merge(&status)).await.expect("patched");
+}
+
+async fn requested(kubernetes: &Kubernetes, claim: &str) -> Value {
+    let claim = kubernetes.api::<PersistentVolumeClaim>().get(claim).await.expect("there");
+    json!(claim)["spec"]["resources"]["requests"]["storage"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn volumes_grow_in_one_upgrade_that_restarts_nothing_and_can_be_rolled_back() {
+    let kubernetes = Kubernetes::start().await;
+    furnish(&kubernetes, &[]).await;
+    let helm = |args: &[&str]| helm(Some(&kubernetes.kubeconfig()), args);
+    for (release, etcd, kind, set, members) in [
+        ("three", PRODUCTION, "production", "three-etcd-ha", 3),
+        ("one", "--set=etcd.bundled.enabled=true", "bundled", "one-etcd", 1),
+    ] {
+        let upgrade = |storage: &str| {
+            let storage = format!("--set=etcd.{kind}.storage.{storage}");
+            helm(&["upgrade", "--install", release, CLUSTER, etcd, &storage])
+        };
+        let refusal = |storage: &str| upgrade(storage).expect_err(storage);
+        let spec = async || kubernetes.api::<StatefulSet>().get(set).await.expect("there").spec;
+        let claims = Vec::from_iter((0..members).map(|number| format!("data-{set}-{number}")));
+        upgrade("size=16Gi").expect("installed");
+        let first = spec().await;
+        allow_expansion(&kubernetes, false).await;
+        join_all(claims.iter().map(|claim| bind(&kubernetes, claim, "16Gi"))).await;
+        assert!(refusal("size=8Gi").contains("cannot shrink"));
+        assert!(refusal("storageClass=other").contains("cannot change their storage class"));
+        assert!(refusal("size=32Gi").contains("the storage class disk cannot expand"));
+        allow_expansion(&kubernetes, true).await;
+        upgrade("size=32Gi").expect("upgraded");
+        assert_eq!(spec().await, first);
+
+        let jobs = kubernetes.api::<Job>().list(&ListParams::default()).await.expect("listed");
+        let mut jobs = jobs.items.iter().map(|job| json!(job)["spec"]["template"]["spec"].clone());
+        let pod = jobs.find(|pod| pod["serviceAccountName"] == format!("{set}-grow"));
+        let job = Container::of(&kubernetes, set, &pod.expect("a Job"), &[]).await;
+        let grow = async |wait: &str| {
+            let mut command = job.command();
+            command.args(["--wait", wait]);
+            ran(command).await
+        };
+        eventually("the claims request the size", async || {
+            grow("0s").await.exits(NOT_READY);
+            let sizes = join_all(claims.iter().map(|claim| requested(&kubernetes, claim))).await;
+            sizes.iter().all(|size| size == "32Gi").then_some(())
+        })
+        .await;
+        join_all(claims.iter().map(|claim| provide(&kubernetes, claim, "32Gi"))).await;
+        grow("60s").await.exits(0);
+        assert!(refusal("size=24Gi").contains("32Gi or more"));
+
+        helm(&["rollback", release, "1"]).expect("rolled back");
+        upgrade("size=16Gi").expect("the values of that revision are still accepted");
+        assert_eq!(spec().await, first);
+        assert_eq!(requested(&kubernetes, &claims[0]).await, "32Gi");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_member_gives_its_new_claim_the_grown_size() {
+    let mut store = Store::founded(&[]).await;
+    store.kubernetes.define().await;
+    allow_expansion(&store.kubernetes, true).await;
+    for size in ["16Gi", "32Gi"] {
+        let size = format!("--set=etcd.production.storage.size={size}");
+        let adopt = ["--take-ownership", "--force-conflicts"];
+        let args = ["upgrade", "--install", "demo", CLUSTER, PRODUCTION, &size, adopt[0], adopt[1]];
+        helm(Some(&store.kubernetes.kubeconfig()), &args).expect("upgraded");
+    }
+    store.lose_volume(1);
+    bind(&store.kubernetes, "data-demo-etcd-ha-1", "16Gi").await;
+    assert!(store.prepare(1, "60s").await.exits(0).out.contains("replaces the member"));
+    assert_eq!(requested(&store.kubernetes, "data-demo-etcd-ha-1").await, "32Gi");
 }

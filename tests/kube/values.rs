@@ -271,3 +271,103 @@ fn the_operator_reads_secrets_only_in_the_namespaces_that_the_values_name() {
         assert_eq!(json!(found), json!(expected), "{values}");
     }
 }
+
+#[test]
+fn a_null_removes_a_client_namespace() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let allowance = json!({"scopes": ["acme/shop"], "roles": ["publish"]});
+    let values = json!({"clientNamespaces": {"shop": allowance, "bank": allowance}});
+    fs::write(&file, values.to_string()).expect("written");
+    let path = file.path().to_str().expect("a path");
+    let args = [ETCD, "--values", path, "--set=secure=true,clientNamespaces.shop=null"];
+    let all = documents(&rendered("demo", CLUSTER, &args).expect("rendered"));
+    let cluster = all.iter().find(|one| one["kind"] == "GemingaCluster").expect("a cluster");
+    assert_eq!(cluster["spec"]["clientNamespaces"], json!({"bank": allowance}));
+    assert!(all.iter().all(|one| one["metadata"]["namespace"] != "shop"));
+}
+
+/// Text that YAML or Helm could take for something else.
+const TEXT: &str = "a: {{ .b }} # c\n---\nd\n";
+
+/// Checks that `with` is `without` plus the common metadata, on the object and on its pods and nowhere else.
+fn differs_by_the_common_metadata(mut with: Value, mut without: Value) {
+    let kind = with["kind"].as_str().expect("a kind").to_owned();
+    let inner: &[&str] = match kind.as_str() {
+        "Deployment" | "StatefulSet" | "Job" => &["/spec/template"],
+        "CronJob" => &["/spec/jobTemplate", "/spec/jobTemplate/spec/template"],
+        "GemingaCluster" => &["/spec/brokers/podTemplate"],
+        "BookiePool" => &["/spec/podTemplate"],
+        _ => &[],
+    };
+    for path in inner.iter().chain(&[""]) {
+        let keys = path.split('/').skip(1);
+        let metadata = &mut keys.fold(&mut without, |value, key| &mut value[key])["metadata"];
+        let mut common = vec![
+            ("labels", "team", "true"),
+            ("labels", "cost", "1e3"),
+            ("annotations", "note", TEXT),
+        ];
+        // The operator sets this label on the pods of brokers and bookies.
+        common.extend((!path.ends_with("podTemplate")).then_some((
+            "labels",
+            "app.kubernetes.io/name",
+            "other",
+        )));
+        for (field, key, value) in common {
+            if metadata[field][key].is_null() {
+                metadata[field][key] = json!(value);
+            }
+        }
+    }
+    if kind == "Job" {
+        let names = [&mut with, &mut without].map(|job| job["metadata"]["name"].take());
+        assert_ne!(names[0], names[1], "a Job cannot be changed");
+    }
+    for object in [&mut with, &mut without] {
+        if let Some(hash) = object.pointer_mut("/metadata/annotations/geminga.io~1pod-hash") {
+            hash.take();
+        }
+    }
+    assert_eq!(with_floats(with), with_floats(without));
+}
+
+/// Helm writes a CRD's `1.0` as `1`, which is the same number.
+fn with_floats(value: Value) -> Value {
+    match value {
+        Value::Number(number) => json!(number.as_f64()),
+        Value::Array(items) => items.into_iter().map(with_floats).collect(),
+        Value::Object(map) => {
+            Value::Object(map.into_iter().map(|(key, value)| (key, with_floats(value))).collect())
+        }
+        other => other,
+    }
+}
+
+#[test]
+fn common_labels_and_annotations_reach_every_object_and_pod_and_change_nothing_else() {
+    let labels = json!({"team": "true", "cost": "1e3", "app.kubernetes.io/name": "other"});
+    let labels = format!("--set-json=commonLabels={labels}");
+    let annotations = format!("--set-json=commonAnnotations={}", json!({"note": TEXT}));
+    let both = "podMonitor.enabled=true,prometheusRule.enabled=true,networkPolicy.enabled=true,\
+        podMonitor.labels.team=own";
+    let cluster = format!(
+        "{both},{ROUTES},{CONSOLE},secure=true,dashboards.enabled=true,brokerAutoscaler.enabled=true,\
+        clientNamespaces.shop.scopes={{acme/shop}},clientNamespaces.shop.roles={{publish}},\
+        policies.retentionBytes=1099511627776,brokers.podTemplate.metadata.labels.team=own"
+    );
+    for (chart, values) in [
+        (OPERATOR, both.to_owned()),
+        (CLUSTER, format!("{cluster},preset=production,zones={{a,b,c}}")),
+        (CLUSTER, format!("{cluster},etcd.bundled.enabled=true,tls.issuerRef.name=ca")),
+    ] {
+        let render = |more: &[&str]| {
+            let args = [&["--set", values.as_str()][..], more].concat();
+            documents(&rendered("demo", chart, &args).expect("rendered"))
+        };
+        let (with, without) = (render(&[&labels, &annotations]), render(&[]));
+        assert_eq!(with.len(), without.len());
+        for (with, without) in with.into_iter().zip(without) {
+            differs_by_the_common_metadata(with, without);
+        }
+    }
+}

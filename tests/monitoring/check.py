@@ -16,6 +16,7 @@ import shipped
 from shipped import Json
 
 ANY_CLUSTER = 'geminga_cluster=~".*"'
+OPERATOR_JOB = 'job="geminga-operator"'
 
 
 def unrestricted(where: str, query: str, matcher: str) -> Iterator[str]:
@@ -28,10 +29,12 @@ def unrestricted(where: str, query: str, matcher: str) -> Iterator[str]:
         yield f"{where}: {name} lacks {{{matcher}}}"
 
 
-def check_rules(rules: list[Json]) -> Iterator[str]:
+def check_rules(rules: list[Json], of_operator: list[Json]) -> Iterator[str]:
     for rule in rules:
         yield from unrestricted(shipped.name_of(rule), rule["expr"], ANY_CLUSTER)
-    alerts = {rule["alert"]: rule for rule in rules if "alert" in rule}
+    for rule in of_operator:
+        yield from unrestricted(shipped.name_of(rule), rule["expr"], OPERATOR_JOB)
+    alerts = {rule["alert"]: rule for rule in rules + of_operator if "alert" in rule}
 
     docs = (shipped.ROOT / "docs/operate/alerts.md").read_text()
     rows = re.findall(r'^\| <a id="(\w+)"></a>`(\w+)` \| (\w+) \| [^|]+ \| [^|]+ \|$', docs, re.MULTILINE)
@@ -41,7 +44,7 @@ def check_rules(rules: list[Json]) -> Iterator[str]:
     for _, name, severity in sorted(set(rows) - wanted):
         yield f"docs/operate/alerts.md has {name} as {severity}, and the rules have not"
 
-    tests = shipped.read_yaml(shipped.RULE_TESTS)["tests"]
+    tests = shipped.read_yaml(shipped.RULE_TESTS)["tests"] + shipped.read_yaml(shipped.OPERATOR_RULE_TESTS)["tests"]
     fired = {case["alertname"] for test in tests for case in test.get("alert_rule_test", []) if case["exp_alerts"]}
     silences = [case["expr"] for test in tests for case in test.get("promql_expr_test", []) if not case["exp_samples"]]
     for name, rule in alerts.items():
@@ -113,12 +116,30 @@ def check_chart(promtool: str, helm: str) -> Iterator[str]:
                 yield f"{cluster}, {name}: opens with another cluster"
 
 
+def check_operator_chart(helm: str) -> Iterator[str]:
+    command = [helm, "template", "op", str(shipped.OPERATOR_CHART), "--namespace=ops", "--set=crds.install=false"]
+    if "PrometheusRule" in shipped.run(*command):
+        yield "the operator's chart installs rules unasked"
+    text = shipped.run(*command, "--set=podMonitor.enabled=true,prometheusRule.enabled=true")
+    objects = {found["kind"]: found for found in yaml.safe_load_all(text) if found}
+    job = "{namespace}/{name}".format(**objects["PodMonitor"]["metadata"])
+    wanted = yaml.safe_load(shipped.OPERATOR_RULES.read_text().replace(OPERATOR_JOB, f'job="{job}"'))
+    for rule in shipped.rules_of(wanted):
+        rule["labels"]["job"] = job
+        if "namespace" not in rule["expr"]:
+            rule["labels"]["namespace"] = "ops"
+    if objects["PrometheusRule"]["spec"] != wanted or "jobLabel" in objects["PodMonitor"]["spec"]:
+        yield "the operator's PrometheusRule is not the rule file for the job of its PodMonitor"
+
+
 def main(promtool: str, helm: str) -> None:
     rules, boards = shipped.rules_of(shipped.read_yaml(shipped.RULES)), shipped.dashboards()
-    faults = [*check_rules(rules), *check_chart(promtool, helm)]
+    of_operator = shipped.rules_of(shipped.read_yaml(shipped.OPERATOR_RULES))
+    faults = [*check_rules(rules, of_operator), *check_chart(promtool, helm), *check_operator_chart(helm)]
     for file, board in boards.items():
         faults += check_dashboard(file, board)
-    shipped.conclude(faults, f"{len(rules)} rules and {len(boards)} dashboards fit their docs, tests and the chart")
+    count = len(rules) + len(of_operator)
+    shipped.conclude(faults, f"{count} rules and {len(boards)} dashboards fit their docs, tests and the chart")
 
 
 if __name__ == "__main__":

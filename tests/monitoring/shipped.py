@@ -14,6 +14,9 @@ ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "charts/geminga-cluster"
 RULES = CHART / "monitoring/alerts.yaml"
 RULE_TESTS = ROOT / "tests/monitoring/alerts.test.yaml"
+OPERATOR_CHART = ROOT / "charts/geminga-operator"
+OPERATOR_RULES = OPERATOR_CHART / "monitoring/alerts.yaml"
+OPERATOR_RULE_TESTS = ROOT / "tests/monitoring/operator-alerts.test.yaml"
 
 Json = dict[str, Any]
 

@@ -7,7 +7,7 @@ OpenShift assigns user and group ids from the namespace's range, and refuses a p
 {{- define "geminga.pod" -}}
 {{- $openshift := toString .root.Values.openshift }}
 {{- $assigned := or (eq $openshift "true") (and (ne $openshift "false") (.root.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
-{{- if or $assigned .over }}
+{{- if or $assigned .over .root.Values.commonLabels .root.Values.commonAnnotations }}
 {{- $pod := fromYaml .base }}
 {{- if $assigned }}
 {{- $_ := set $pod.spec "securityContext" (omit $pod.spec.securityContext "runAsUser" "runAsGroup" "fsGroup") }}
@@ -19,6 +19,7 @@ OpenShift assigns user and group ids from the namespace's range, and refuses a p
 {{- fail (printf "the chart sets the label %s: remove it from podTemplate" $label) }}
 {{- end }}
 {{- end }}
+{{- include "geminga.common" (dict "root" .root "to" $pod "reserved" `^geminga\.io/`) }}
 {{- toYaml $pod }}
 {{- else }}
 {{- trim .base }}

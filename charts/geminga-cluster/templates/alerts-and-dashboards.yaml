@@ -1,3 +1,4 @@
+{{- define "cluster/alerts-and-dashboards" }}
 {{- $name := include "cluster.name" . }}
 {{- /* The label geminga_cluster, as the PodMonitor gives it. */}}
 {{- $cluster := printf "%s/%s" .Release.Namespace $name }}
@@ -62,3 +63,5 @@ data:
   {{ $board.uid }}.json: {{ toJson $board | quote }}
   {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/alerts-and-dashboards") -}}

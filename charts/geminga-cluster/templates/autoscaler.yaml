@@ -1,3 +1,4 @@
+{{- define "cluster/autoscaler" }}
 {{- /* The defaults are repeated, because `--reuse-values` leaves out those of values that are newer than the release. */}}
 {{- $scaler := .Values.brokerAutoscaler | default dict }}
 {{- if $scaler.enabled }}
@@ -37,3 +38,5 @@ spec:
       policies:
         - {type: Pods, value: 1, periodSeconds: 600}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/autoscaler") -}}

@@ -1,3 +1,4 @@
+{{- define "cluster/cert-manager" }}
 {{- if and (include "cluster.tls" .) (.Values.tls).issuerRef }}
 {{- range $secret, $names := include "cluster.certificates" . | fromYaml }}
 {{- $fields := dict }}
@@ -21,3 +22,5 @@ spec:
   {{- toYaml $fields | nindent 2 }}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/cert-manager") -}}

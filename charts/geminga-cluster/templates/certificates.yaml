@@ -49,6 +49,7 @@ spec:
 template: {{- include "geminga.pod" (dict "root" . "base" (include "cluster.certificates.pod" .) "over" (.Values.jobs).podTemplate) | nindent 2 }}
 {{- end }}
 
+{{- define "cluster/certificates" }}
 {{- if include "cluster.tls" . }}
 {{- $cluster := include "cluster.name" . }}
 {{- $name := printf "%s-certificates" $cluster }}
@@ -121,3 +122,5 @@ spec:
       activeDeadlineSeconds: 3600
       {{- nindent 6 $job }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/certificates") -}}

@@ -1,3 +1,4 @@
+{{- define "cluster/client-namespaces" }}
 {{- $namespaces := list }}
 {{- range $namespace, $allowance := .Values.clientNamespaces }}
 {{- if $allowance }}{{ $namespaces = append $namespaces $namespace }}{{ end }}
@@ -76,3 +77,5 @@ rules:
     resources: [gemingaaccesses]
     verbs: [get, list, watch, create, update, patch, delete]
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/client-namespaces") -}}

@@ -1,3 +1,4 @@
+{{- define "cluster/cluster" }}
 {{- include "cluster.check" . }}
 {{- include "cluster.checkSecurity" . }}
 {{- include "cluster.checkListeners" . }}
@@ -47,7 +48,11 @@ spec:
   {{- if .Values.stopped }}
   stopped: true
   {{- end }}
-  {{- with .Values.clientNamespaces }}
+  {{- $allowed := dict }}
+  {{- range $namespace, $allowance := .Values.clientNamespaces }}
+  {{- if $allowance }}{{ $_ := set $allowed $namespace $allowance }}{{ end }}
+  {{- end }}
+  {{- with $allowed }}
   clientNamespaces: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- $brokers := include "cluster.brokerValues" . | fromYaml }}
@@ -96,3 +101,5 @@ spec:
   {{- $ofPreset := include "cluster.poolPreset" (list $ $pool) | fromYaml }}
   {{- include "cluster.role" (dict "root" $ "kind" "BookiePool" "name" (printf "%s-%s" $name $pool) "preset" $ofPreset "values" $fields) | nindent 2 }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/cluster") -}}

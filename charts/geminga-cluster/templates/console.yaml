@@ -1,3 +1,4 @@
+{{- define "cluster/console" }}
 {{- if include "cluster.routesConsole" . }}
 {{- $cluster := include "cluster.name" . }}
 {{- $name := printf "%s-console" $cluster }}
@@ -108,3 +109,5 @@ spec:
 {{- end }}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/console") -}}

@@ -82,10 +82,12 @@ spec:
       secret: {secretName: {{ $name }}-tls, defaultMode: 288{{ if not $internal }}, optional: true{{ end }}} # 0440
 {{- end }}
 
+{{- define "cluster/etcd" }}
 {{- if .Values.etcd.bundled.enabled }}
 {{- $etcd := .Values.etcd.bundled }}
 {{- $name := printf "%s-etcd" (include "cluster.name" .) }}
 {{- $ports := include "cluster.etcd.ports" . | fromYaml }}
+{{- $volumes := include "cluster.etcd.volumes" . | fromJson }}
 # For development only: one member, no backup.
 apiVersion: v1
 kind: Service
@@ -111,6 +113,10 @@ metadata:
   labels:
     {{- include "cluster.labels" . | nindent 4 }}
     app.kubernetes.io/component: etcd
+  {{- if $volumes.grows }}
+  annotations:
+    geminga.io/volume-size: {{ quote $volumes.size }}
+  {{- end }}
 spec:
   replicas: 1
   serviceName: {{ $name }}
@@ -131,5 +137,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ $etcd.storage.size }}
+            storage: {{ $volumes.template }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/etcd") -}}

@@ -1,3 +1,4 @@
+{{- define "cluster/monitoring" }}
 {{- if .Values.podMonitor.enabled }}
 {{- $name := include "cluster.name" . }}
 {{- $tls := include "cluster.tls" . | fromYaml }}
@@ -43,3 +44,5 @@ spec:
       {{- end }}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/monitoring") -}}

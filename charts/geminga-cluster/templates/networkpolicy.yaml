@@ -1,3 +1,4 @@
+{{- define "cluster/networkpolicy" }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $name := include "cluster.name" . }}
 # Brokers: clients, other brokers (who pass streams on), the operator and `helm test` on 8650.
@@ -91,3 +92,5 @@ spec:
         - {port: 2381, protocol: TCP}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/networkpolicy") -}}

@@ -1,3 +1,4 @@
+{{- define "cluster/routes" }}
 {{- /* The Gateway passes connections on as they are, so one kind of route serves gRPC, REST and every other protocol. */}}
 {{- range $protocol, $route := include "cluster.routes" . | fromYaml }}
 {{- $byName := and (include "cluster.tls" $) (not $route.sendsNoServerName) }}
@@ -26,3 +27,5 @@ spec:
     - backendRefs:
         - {group: "", kind: Service, name: {{ $route.service }}, port: {{ $route.port }}, weight: 1}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/routes") -}}

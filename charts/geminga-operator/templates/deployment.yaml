@@ -75,6 +75,7 @@ spec:
         matchLabels: {{- include "operator.selector" . | nindent 10 }}
 {{- end -}}
 
+{{- define "operator/deployment" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -99,3 +100,5 @@ spec:
   selector:
     matchLabels: {{- include "operator.selector" . | nindent 6 }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/deployment") -}}

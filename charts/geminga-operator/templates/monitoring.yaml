@@ -1,3 +1,4 @@
+{{- define "operator/monitoring" }}
 {{- if .Values.podMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -23,3 +24,5 @@ spec:
           secret: {name: {{ quote . }}, key: ca.crt}
       {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/monitoring") -}}

@@ -1,3 +1,4 @@
+{{- define "operator/networkpolicy" }}
 {{- if .Values.networkPolicy.enabled }}
 # Nobody needs to reach the operator but the kubelet's probes and whoever reads its metrics.
 apiVersion: networking.k8s.io/v1
@@ -14,3 +15,5 @@ spec:
     - ports:
         - {port: 8651, protocol: TCP}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/networkpolicy") -}}

@@ -1,3 +1,4 @@
+{{- define "operator/rbac" }}
 {{- if has (include "operator.name" .) (append (.Values.connectionAccounts | default list) "geminga-cluster-admin") }}
 {{- fail "tokens of the operator's own account go to no server: take it out of connectionAccounts, or --set fullnameOverride=NAME" }}
 {{- end }}
@@ -182,3 +183,5 @@ subjects:
     namespace: {{ $.Release.Namespace }}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/rbac") -}}

@@ -1,5 +1,6 @@
-//! `geminga kube etcd`: the commands that the chart runs for its three-member etcd, whose own image has no shell.
+//! `geminga kube etcd`: the commands that the chart runs for its etcd, whose own image has no shell.
 
+mod grow;
 mod prepare;
 
 use std::path::PathBuf;
@@ -28,6 +29,8 @@ pub(crate) enum EtcdCommand {
         #[arg(long, default_value_t = 32 << 20, value_name = "BYTES")]
         unused_bytes_min: i64,
     },
+    /// Expand the members' volume claims, and wait until their volumes have grown.
+    Grow(grow::GrowArgs),
 }
 
 #[derive(Debug, clap::Args)]
@@ -59,6 +62,7 @@ pub(super) async fn run(
         EtcdCommand::Prepare { members, args } => {
             prepare::run(args, &members.open()?, &Access::open(place).await?).await
         }
+        EtcdCommand::Grow(args) => grow::run(args, &Access::open(place).await?).await,
         EtcdCommand::Defragment { members, unused_bytes_min } => {
             let done = members.open()?.defragment(*unused_bytes_min).await.map_err(|error| {
                 let words = format!("a member is not healthy: {error}");

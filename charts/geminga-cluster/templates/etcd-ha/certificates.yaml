@@ -46,6 +46,7 @@ spec:
   {{- end }}
 {{- end }}
 
+{{- define "cluster/etcd-ha/certificates" }}
 {{- with $name := include "cluster.etcdHa" . }}
 {{- $over := ($.Values.jobs).podTemplate }}
 {{- $once := include "geminga.pod" (dict "root" $ "base" (include "cluster.etcdHa.jobPod" (dict "root" $)) "over" $over) }}
@@ -75,3 +76,5 @@ spec:
       backoffLimit: 0
       template: {{- nindent 8 $hourly }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/etcd-ha/certificates") -}}

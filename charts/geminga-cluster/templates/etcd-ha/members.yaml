@@ -171,10 +171,12 @@ subjects:
   - {kind: ServiceAccount, name: {{ index . 1 }}, namespace: {{ (first .).Release.Namespace }}}
 {{- end }}
 
+{{- define "cluster/etcd-ha/members" }}
 {{- with $name := include "cluster.etcdHa" . }}
 {{- $values := $.Values.etcd.production }}
 {{- $metadata := include "cluster.etcdHa.metadata" (list $ $name) }}
 {{- $pod := include "geminga.pod" (dict "root" $ "base" (include "cluster.etcdHa.pod" $) "over" $.Values.etcd.podTemplate) }}
+{{- $volumes := include "cluster.etcd.volumes" $ | fromJson }}
 {{- $hash := sha256sum $pod | trunc 16 }}
 {{- include "cluster.etcdHa.checkRestart" (list $ $name $hash) }}
 {{ include "cluster.etcdHa.account" (list $ $name (dict "configmaps" (list (printf "%s-volumes" $name)))) }}
@@ -204,6 +206,9 @@ kind: StatefulSet
 {{ $metadata }}
   annotations:
     geminga.io/pod-hash: {{ quote $hash }}
+    {{- if $volumes.grows }}
+    geminga.io/volume-size: {{ quote $volumes.size }}
+    {{- end }}
 spec:
   replicas: 3
   serviceName: {{ $name }}
@@ -225,7 +230,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ $values.storage.size }}
+            storage: {{ $volumes.template }}
 {{- if $.Values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -272,3 +277,5 @@ spec:
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/etcd-ha/members") -}}

@@ -55,7 +55,10 @@ spec:
           {{- end }}
   {{- end }}
 {{- end }}
+{{- define "cluster/tests/check" }}
 # `helm test`: publishes, consumes and accepts through the Service, and waits for a cluster that still starts.
 apiVersion: v1
 kind: Pod
 {{ include "geminga.pod" (dict "root" . "base" (include "cluster.check.pod" .) "over" (.Values.tests).podTemplate) }}
+{{ end }}
+{{- include "geminga.objects" (list . "cluster/tests/check") -}}

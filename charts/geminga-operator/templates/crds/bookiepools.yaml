@@ -1,4 +1,5 @@
 {{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "operator/crds/bookiepools" }}
 {{- if .Values.crds.install }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -360,3 +361,5 @@ spec:
         statusReplicasPath: .status.replicas
       status: {}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/crds/bookiepools") -}}

@@ -1,4 +1,5 @@
 {{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "operator/crds/gemingaaccesses" }}
 {{- if .Values.crds.install }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -277,3 +278,5 @@ spec:
     subresources:
       status: {}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/crds/gemingaaccesses") -}}

@@ -1,4 +1,5 @@
 {{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "operator/crds/gemingaclusters" }}
 {{- if .Values.crds.install }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1741,3 +1742,5 @@ spec:
         statusReplicasPath: .status.brokers.replicas
       status: {}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/crds/gemingaclusters") -}}

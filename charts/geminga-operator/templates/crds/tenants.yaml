@@ -1,4 +1,5 @@
 {{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "operator/crds/tenants" }}
 {{- if .Values.crds.install }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -460,3 +461,5 @@ spec:
     subresources:
       status: {}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/crds/tenants") -}}

@@ -1,4 +1,5 @@
 {{- /* Made by `cargo crds` from operator/src/crd. Do not edit. */}}
+{{- define "operator/crds/topics" }}
 {{- if .Values.crds.install }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -524,3 +525,5 @@ spec:
     subresources:
       status: {}
 {{- end }}
+{{ end }}
+{{- include "geminga.objects" (list . "operator/crds/topics") -}}

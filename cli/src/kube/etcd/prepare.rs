@@ -21,7 +21,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Code, Failure, kube::access::Access, output};
+use super::grow;
+use crate::{
+    Code, Failure,
+    kube::access::{self, Access},
+    output,
+};
 
 /// The record of a member that was replaced, or that has data which the ConfigMap did not know. It rules out any founding.
 const HAS_DATA: &str = "has-data";
@@ -94,6 +99,7 @@ pub(super) async fn run(
         let _best_effort = timeout(RECORD_TIMEOUT, record(args, HAS_DATA, access)).await;
         ("existing", "starts from its data")
     } else {
+        expand_claim(args, access).await;
         let deadline = Instant::now() + args.wait.0;
         if is_founder(args, &volume_id(&volume_file)?, members, access, deadline).await? {
             ("new", "founds a new etcd cluster")
@@ -110,6 +116,18 @@ pub(super) async fn run(
     config["initial-cluster-state"] = json!(state);
     fs::write(directory.join("config.json"), config.to_string())?;
     output::line(&format!("{} {words}", args.etcd_config.name))
+}
+
+/// A new claim has the size of the claim template, which the other claims may have outgrown. A small member is better than none.
+async fn expand_claim(args: &PrepareArgs, access: &Access) {
+    let why = match timeout(RECORD_TIMEOUT, grow::own_claim(&args.etcd_config.name, access)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => access::words(&error),
+        Err(_) => "Kubernetes does not answer".to_owned(),
+    };
+    output::note(&format!(
+        "this member's claim may be smaller than the others: {why}. The next helm upgrade expands it"
+    ));
 }
 
 async fn is_founder(
