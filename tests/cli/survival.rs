@@ -10,6 +10,7 @@ use std::{
 };
 
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::harness::{Standalone, json_lines, text};
 
@@ -267,10 +268,10 @@ fn a_failed_publish_the_status_and_the_doctor_name_the_unavailable_segments() {
     let space = rustix::fs::statvfs(disk.0.path()).expect("it is mounted");
     let filler = vec![1; ((space.f_bavail - space.f_blocks / 20) * space.f_frsize) as usize];
     std::fs::write(disk.0.path().join("filler"), filler).expect("it fits");
-    let deadline = std::time::Instant::now() + crate::harness::TIMEOUT;
+    let deadline = Instant::now() + crate::harness::TIMEOUT;
     while !server.ok(&["cluster", "status", "-o", "json"]).contains(r#""segments_unavailable": 2"#)
     {
-        assert!(std::time::Instant::now() < deadline, "{}", server.ok(&["cluster", "status"]));
+        assert!(Instant::now() < deadline, "{}", server.ok(&["cluster", "status"]));
     }
     let error = text(&server.run_with(&["produce", "t", "--timeout", "1s"], "x\n").stderr);
     assert!(error.contains("The cluster has unavailable segments (2): "), "{error}");

@@ -87,8 +87,14 @@ async fn an_unavailable_segment_is_forgotten_when_it_is_deleted() {
     let request = DeleteTopicRequest { name: TOPIC.into() };
     let mut admin = cluster.client().await.admin();
     // Whether the deletion can finish without the bookies does not matter: no client uses the topic any more.
-    let _deletion = tokio::spawn(async move { admin.delete_topic(request).await });
-    status_when(&cluster, |status| status.segments_unavailable == 0).await;
+    let deletion = async {
+        let _either = admin.delete_topic(request).await;
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = deletion => {}
+        _ = status_when(&cluster, |status| status.segments_unavailable == 0) => {}
+    }
 }
 
 #[tokio::test]

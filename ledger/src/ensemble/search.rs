@@ -16,6 +16,8 @@ const STEPS_MAX: usize = 5_000;
 /// The same for the second search of a large ensemble, whose steps cost more. It keeps the zone of each slot.
 const STEPS_MAX_WITHIN_ZONES: usize = 50;
 
+/// The zones and the nodes that write sets span.
+type Width = (usize, usize);
 /// The position of a candidate in the order of preference.
 type Rank = usize;
 
@@ -195,7 +197,7 @@ impl<'s, 'a> Search<'s, 'a> {
 
     /// The next candidate of each group. The one that widens the slot's write sets most comes first, so that the first choice found
     /// is a good one.
-    fn options(&mut self, slot: usize) -> Vec<(Reverse<(usize, usize)>, usize, Rank)> {
+    fn options(&mut self, slot: usize) -> Vec<(Reverse<Width>, usize, Rank)> {
         let kept = self.zones_kept.get(self.path.len());
         let mut options = Vec::with_capacity(self.groups.len());
         for (group, (ranks, used)) in self.groups.iter().zip(&self.used).enumerate() {

@@ -175,6 +175,10 @@ pub(super) fn revocations(
     client: Option<(&ClientNamespace, &Declared)>,
 ) -> Vec<Step> {
     let Some(owner) = Owner::of(&found.record) else { return Vec::new() };
+    // A promotion must not lock out the applications of a namespace that only the source allows.
+    if owner.cluster != cluster && client.is_none() {
+        return Vec::new();
+    }
     let may_exist = |declared: &Declared| match declared {
         // The object of a copy is in the other cluster's Kubernetes.
         _ if owner.cluster != cluster => true,

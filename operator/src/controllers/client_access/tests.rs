@@ -152,7 +152,7 @@ fn the_allowance_binds_a_copied_user_that_has_no_object_here() {
         let steps = revocations("c1", &copy, Some((&allowed, &declared)));
         assert_eq!(words(&steps), "remove grant U manage own");
     }
-    assert_eq!(words(&revocations("c1", &copy, None)), "delete U");
+    assert_eq!(words(&revocations("c1", &copy, None)), "", "only its source has that namespace");
 }
 
 #[test]

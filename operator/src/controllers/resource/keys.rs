@@ -34,7 +34,7 @@ pub(super) fn plan(
         Partitioner::Ranges if is_promised => None,
         _ if !observed.custom_key_placement => None,
         Partitioner::Kafka if is_promised => Some(format!(
-            "This contradicts spec.partitioner: {PRODUCERS}, then run geminga topic update {name} --partitioner kafka. Or remove spec.partitioner, and add it again once they have changed"
+            "If those must publish keys, {PRODUCERS}, then run geminga topic update {name} --partitioner kafka. Or remove spec.partitioner, and add it again once they have changed"
         )),
         Partitioner::Kafka => Some(format!(
             "If those must publish keys, {PRODUCERS}, then set spec.partitioner to Kafka. For Pulsar producers, set spec.strictPublish to false instead"
@@ -46,11 +46,8 @@ pub(super) fn plan(
         let message = format!(
             "Kafka or Pulsar producers have placed its keys by a hash of their own, so keyed publishes of other protocols are refused. {advice}"
         );
-        if is_promised {
-            StatusReport::stalled(false, Reason::OrderAtRisk, message)
-        } else {
-            StatusReport { reason: Reason::OrderAtRisk, message, ..StatusReport::ready() }
-        }
+        // A topic that only those producers write works.
+        StatusReport { reason: Reason::OrderAtRisk, message, ..StatusReport::ready() }
     });
     (None, report)
 }
