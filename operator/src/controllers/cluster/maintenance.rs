@@ -143,6 +143,13 @@ impl Maintenance<'_> {
     ) {
         let seen = &self.observed.maintenance;
         let mut working = self.deleted_pools(actions, status);
+        // No pod of a deleted pool is replaced, so a change of security may wait for its drain.
+        if let Some((reason, why)) = &working
+            && report.reason == Reason::ChangingSecurity
+        {
+            report.reason = *reason;
+            report.message = format!("{why}; {}", report.message);
+        }
         if status.upgrade.operator_version != OPERATOR_VERSION {
             let cause = match (&seen.unseen_pool, &seen.rolling_cluster) {
                 (None, Some(cluster)) => {

@@ -11,7 +11,7 @@ use crate::crd::{AuthMode, TlsMode};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MembersSeen {
-    /// The pods, and the templates of the workloads that have replicas.
+    /// The pods, and the templates of the workloads that have replicas, or that will get them back unchanged.
     pub all: Vec<Member>,
     /// The brokers' Deployment may still make pods from an earlier template.
     pub brokers_roll: bool,
@@ -81,6 +81,15 @@ impl Member {
         Self::of_pod(name, &spec["template"]["spec"], false)
     }
 
+    /// Reads the template of a deleted pool's StatefulSet that has no replicas. After a stop its bookies start from that template
+    /// for their drain, because no spec is left to make another.
+    #[must_use]
+    pub fn of_deleted_pool(set: &Value) -> Option<Self> {
+        let name = format!("StatefulSet {}", set["metadata"]["name"].as_str()?);
+        let spec = Some(&set["spec"]).filter(|spec| spec["replicas"] == 0)?;
+        Self::of_pod(name, &spec["template"]["spec"], false)
+    }
+
     /// Whether one of its etcd endpoints is on the host of one of these.
     pub(in crate::controllers) fn shares_etcd_host(&self, endpoints: &[String]) -> bool {
         self.etcd.iter().any(|own| endpoints.iter().any(|other| host(own) == host(other)))
@@ -88,7 +97,7 @@ impl Member {
 }
 
 /// The host of `scheme://host:port`.
-pub(super) fn host(endpoint: &str) -> &str {
+pub(in crate::controllers) fn host(endpoint: &str) -> &str {
     let address = endpoint.split_once("://").map_or(endpoint, |(_, address)| address);
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

@@ -12,9 +12,9 @@ use serde_json::json;
 use super::members::{Member, MembersSeen};
 use crate::{
     controllers::{context::Error, pods},
-    crd::{CA_KEY, GemingaClusterSpec},
+    crd::{BookiePool, CA_KEY, GemingaClusterSpec},
     kubernetes::Namespace,
-    workloads::{CLUSTER_LABEL, bookie_selector, broker_name},
+    workloads::{CLUSTER_LABEL, POOL_LABEL, bookie_selector, broker_name},
 };
 
 /// Workloads are read before pods, so that a pod of a template that has just been replaced is not missed.
@@ -31,7 +31,14 @@ pub(in crate::controllers) async fn observe(
         templates.extend(Member::of_workload("Deployment", &live));
     }
     for set in kubernetes.list::<StatefulSet>(&bookie_selector(cluster)).await? {
-        templates.extend(Member::of_workload("StatefulSet", &json!(set)));
+        let live = json!(set);
+        templates.extend(Member::of_workload("StatefulSet", &live));
+        if let Some(member) = Member::of_deleted_pool(&live).filter(|_| !spec.stopped)
+            && let Some(pool) = set.labels().get(POOL_LABEL)
+            && kubernetes.get::<BookiePool>(pool).await?.is_none()
+        {
+            templates.push(member);
+        }
     }
     for pod in kubernetes.list::<Pod>(&format!("{CLUSTER_LABEL}={cluster}")).await? {
         // An evicted pod can stay listed for days.

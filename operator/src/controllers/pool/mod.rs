@@ -4,6 +4,7 @@ pub mod deleted;
 mod members;
 pub(super) mod observe;
 pub mod plan;
+mod renew;
 mod replace;
 mod roll;
 mod stop;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     plan::{ClaimSeen, Observed, PodSeen, ServerSeen, SetSeen, ordinal},
+    renew::is_decommissioned,
     replace::PERMISSION,
 };
 use crate::{
@@ -144,6 +145,8 @@ fn pod_seen(pod: &Pod, now: Timestamp) -> PodSeen {
         terminating: pod.meta().deletion_timestamp.is_some(),
         stopped: pods::stopped(pod),
         too_old: pods::last_words(pod).is_some_and(is_refusal),
+        decommissioned: pods::last_words(pod)
+            .is_some_and(|log| is_decommissioned(&pod.name_any(), log)),
         permission: pod.annotations().get(PERMISSION).map(|value| value == "true"),
         trouble: pods::trouble(pod, now),
     }

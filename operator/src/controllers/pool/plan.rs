@@ -6,7 +6,8 @@
 //!   The drain is recorded in the status before the server is asked, so that a restarted operator continues it, and raising the
 //!   number again cancels it. A confirmed drain cannot be cancelled: the pod is deleted, then its volume, and only then may the
 //!   ordinal return, with an empty volume. A drain is confirmed when the server reports `proven`, or when a bookie whose drain the
-//!   operator requested no longer has a cookie. A server of another cluster confirms nothing.
+//!   operator requested no longer has a cookie. Without a note it takes the bookie's own word (`renew.rs`). A server of another
+//!   cluster confirms nothing.
 //! - **A bookie is replaced only while all data is fully replicated** (U1): nothing is under-replicated or lost, every bookie of
 //!   the cluster is registered and none is in limbo, and every pod of every pool exists and is ready. A pod that is already down
 //!   may be replaced at once: one whose process Kubernetes reports as not running, or that is not ready and holds no lease. So may
@@ -107,6 +108,8 @@ pub struct PodSeen {
     pub stopped: bool,
     /// Its bookie has exited because its image is below the feature level.
     pub too_old: bool,
+    /// Its bookie has exited because its drain is complete.
+    pub decommissioned: bool,
     /// Whether it may take a new incarnation; none: it has no switch for that.
     pub permission: Option<bool>,
     /// `pod NAME: REASON: words`, where something keeps it from its work that may not pass by itself.
@@ -178,7 +181,7 @@ pub enum Action {
     DeleteClaim(String),
     /// Writes to the status that a request to replace a disk is accepted, before anything is deleted.
     NoteReplacement(Replacement),
-    /// Deletes the claim of a lost disk.
+    /// Deletes the claim of a disk that is lost, or whose bookie says that it was drained.
     DiscardClaim {
         /// Its name.
         claim: String,
@@ -364,6 +367,7 @@ pub fn plan(
         manifest = guarded(manifest, "bookie", cluster, &observed.upgrade, facts.ok());
     }
     view.withdraw_permissions(&mut work);
+    view.renew_drained(replicas, &mut work);
     view.rolls(&template, replicas, &mut work);
     work.working.extend(work.growing.take().map(|why| (Reason::GrowingVolumes, why)));
     let live = |kind: &str| observed.objects.get(kind);

@@ -1,7 +1,7 @@
 //! Chooses the next pod to replace: one at a time, and only while all data is fully replicated (U1). Pure.
 
 use super::plan::{Action, PodSeen, View, Work, bookie, count, ordinal};
-use crate::{crd::Reason, server::ClusterFacts};
+use crate::{controllers::cluster::members::host, crd::Reason, server::ClusterFacts};
 
 impl View<'_> {
     /// Replaces at most one pod at a time, and only if the safety check passes (U1).
@@ -54,15 +54,19 @@ impl View<'_> {
     }
 
     /// Whether a bookie runs without serving its cluster. Its readiness proves nothing, because images before 0.5.0 stay ready
-    /// without etcd. If no server can tell, a bookie is cut off if it has other etcd endpoints than the spec, and either it or every
-    /// broker is not ready.
+    /// without etcd. If no server can tell, a bookie is cut off if it has other etcd endpoints than the spec, and is not ready. A
+    /// ready one is cut off only if its etcd is on other hosts, and no broker is ready: a host may still serve its old port.
     fn is_cut_off(&self, pod: &PodSeen) -> bool {
         if self.facts.is_ok() {
             return self.same_cluster().is_ok() && !self.serves(pod);
         }
-        let wanted = self.observed.cluster.as_ref().map(|cluster| &cluster.etcd.endpoints);
-        pod.etcd.as_ref().is_some_and(|own| Some(own) != wanted)
-            && !(pod.ready && self.observed.members.brokers().any(|broker| broker.ready))
+        let (Some(own), Some(cluster)) = (&pod.etcd, &self.observed.cluster) else { return false };
+        let wanted = &cluster.etcd.endpoints;
+        if !pod.ready {
+            return own != wanted;
+        }
+        let shares_host = own.iter().any(|own| wanted.iter().any(|new| host(own) == host(new)));
+        !shares_host && !self.observed.members.brokers().any(|broker| broker.ready)
     }
 
     /// Whether the bookie of a pod holds its lease. If the server does not answer, it is taken to.
