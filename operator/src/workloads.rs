@@ -35,6 +35,8 @@ pub(crate) const USER: i64 = 65_532;
 const SPILL_DIRECTORY: &str = "/var/lib/geminga-spill";
 /// The time that a bookie gets to finish accepted requests.
 const BOOKIE_GRACE_S: i64 = 45;
+/// Tells a bookie its node.
+pub(crate) const NODE_VARIABLE: &str = "GEMINGA_BOOKIE_NODE";
 /// Beyond a broker's own drain grace: to close its last ledgers.
 const BROKER_GRACE_MARGIN_S: i64 = 15;
 /// The time that Kubernetes nodes need to learn that a broker was added or removed. A new broker is ready for this long before an
@@ -466,7 +468,7 @@ pub fn bookie_set(
     let mut template = Overrides::of_pool(spec, pool).apply(template(&labels, pod));
     // Not part of the hash, so that no bookie is replaced for it. Images before 0.5.0 ignore it, and an upgrade replaces their pods.
     if let Some(env) = template["spec"]["containers"][0]["env"].as_array_mut() {
-        env.push(field("GEMINGA_BOOKIE_NODE", "spec.nodeName"));
+        env.push(field(NODE_VARIABLE, "spec.nodeName"));
     }
     Manifest::new(json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet",

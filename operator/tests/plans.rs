@@ -82,6 +82,7 @@ struct World {
     objects: BTreeMap<String, Value>,
     /// More brokers and bookies than those of the live workloads.
     members: MembersSeen,
+    unready_etcd: Option<cluster::plan::EtcdPodSeen>,
     brokers: Option<Value>,
     pools: Value,
     own_policies: BTreeMap<String, u64>,
@@ -270,6 +271,7 @@ impl World {
         };
         cluster::plan::Observed {
             members,
+            unready_etcd: self.unready_etcd.clone(),
             zones: Vec::new(),
             brokers,
             objects,

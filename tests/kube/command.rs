@@ -195,6 +195,8 @@ async fn set_status(
             })
         },
     );
+    // A stopped object has no Ready.
+    let conditions = &conditions[usize::from(reason == "Stopped")..];
     let status = json!({"status": {"observedGeneration": generation, "conditions": conditions}});
     let (params, patch) = (PatchParams::default(), Patch::Merge(&status));
     kubernetes.ours(kind).patch_status(name, &params, &patch).await.expect("patched");
@@ -238,7 +240,7 @@ async fn waiting_ends_only_when_nothing_is_left_to_do_and_each_state_has_its_nex
 
     set_status(kubernetes, CLUSTER, [false, true], "Stopping").await;
     wait().await.exits(NOT_READY);
-    set_status(kubernetes, CLUSTER, [true, false], "Stopped").await;
+    set_status(kubernetes, CLUSTER, [false, false], "Stopped").await;
     set_status(kubernetes, POOL, [false, false], "Stopped").await;
     set_status(kubernetes, TOPIC, [false, true], "ServerUnreachable").await;
     let out = wait().await.exits(0).out;

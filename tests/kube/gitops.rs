@@ -282,7 +282,9 @@ async fn helm_and_argo_cd_do_not_wait_for_a_stopped_cluster() {
     helm(Some(&kubernetes.kubeconfig()), &install).expect("the wait ends");
     for (kind, name) in [("GemingaCluster", "demo"), ("BookiePool", "demo-main")] {
         let object = kubernetes.get(kind, name).await.expect("installed");
-        assert_eq!(object["status"]["conditions"][0]["reason"], "Stopped", "{kind}");
+        let conditions = object["status"]["conditions"].as_array().expect("conditions");
+        let is_stopped = |it: &Value| it["reason"] == "Stopped" && it["status"] == "False";
+        assert!(conditions.len() == 2 && conditions.iter().all(is_stopped), "{object}");
         assert_eq!(argo_health(&object), "Healthy", "{kind}");
     }
 }

@@ -80,6 +80,13 @@ impl World {
         (present && ready["status"] == "True" && ready["reason"] == reason).then_some(())
     }
 
+    async fn stopped(&self, kind: &str, name: &str) -> Option<()> {
+        let object = self.kubernetes.get(kind, name).await?;
+        let idle = condition(&object, "Reconciling");
+        let present = idle["observedGeneration"] == object["metadata"]["generation"];
+        (present && idle["reason"] == "Stopped").then_some(())
+    }
+
     pub(crate) async fn status(&self) -> Value {
         self.kubernetes.get("BookiePool", "main").await.unwrap_or_default()["status"].clone()
     }
@@ -528,12 +535,12 @@ async fn a_cluster_stops_its_brokers_first_ignores_scaling_and_starts_with_all_i
     .await;
     assert_eq!(world.status().await["replicas"], 4);
     pods.delete("broker", &DeleteParams::default()).await.expect("deleted");
-    world.until("stopped", async || world.ready("GemingaCluster", "demo", "Stopped").await).await;
+    world.until("stopped", async || world.stopped("GemingaCluster", "demo").await).await;
 
     change(json!({"brokers": {"replicas": 5}})).await;
     world.pool(3, "10Gi").await;
     for (kind, name) in [("GemingaCluster", "demo"), ("BookiePool", "main")] {
-        world.until("still stopped", async || world.ready(kind, name, "Stopped").await).await;
+        world.until("still stopped", async || world.stopped(kind, name).await).await;
     }
     assert_eq!(brokers().await["replicas"], 0);
     assert_eq!((world.pods().await, world.claims().await), (names("", 0..0), names("data-", 0..4)));

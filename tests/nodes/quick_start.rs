@@ -351,7 +351,7 @@ async fn stop_and_start(kubernetes: &Kubernetes) {
     let volumes = claims(kubernetes);
     set(kubernetes, "stopped=true");
     pods_are_gone(kubernetes, MEMBERS).await;
-    cluster_reports(kubernetes, "Ready", "False", "Stopped").await;
+    cluster_reports(kubernetes, "Reconciling", "False", "Stopped").await;
     assert_eq!(claims(kubernetes), volumes, "a stopped cluster keeps its volumes");
     set(kubernetes, "stopped=false");
     wait_ready(kubernetes);

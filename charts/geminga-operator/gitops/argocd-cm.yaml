@@ -11,7 +11,8 @@ data:
       return conditions[name] ~= nil and conditions[name].status == "True"
     end
 
-    local ready = conditions.Ready
+    -- A stopped object has no Ready.
+    local ready = conditions.Ready or conditions.Reconciling
     if ready == nil or status.observedGeneration ~= obj.metadata.generation then
       return {status = "Progressing", message = "waiting for the operator to read the spec"}
     end
@@ -20,7 +21,7 @@ data:
       health = "Degraded"
     elseif ready.reason == "Paused" or ready.reason == "DryRun" then
       health = "Suspended"
-    elseif holds("Ready") and not holds("Reconciling") then
+    elseif (holds("Ready") or ready.reason == "Stopped") and not holds("Reconciling") then
       health = "Healthy"
     end
     return {status = health, message = ready.reason .. ": " .. ready.message}

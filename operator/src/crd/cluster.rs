@@ -31,7 +31,7 @@ use super::{
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.brokers.ready", description = "Ready brokers"),
     printcolumn(name = "Bookies", type_ = "integer", json_path = ".status.bookies", description = "Registered bookies"),
     printcolumn(name = "Image", type_ = "string", json_path = ".spec.image", priority = 1),
-    printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].message", priority = 1),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Reconciling\")].message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name has at most 40 characters")
 )]
 #[serde(rename_all = "camelCase")]

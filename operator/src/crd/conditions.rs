@@ -81,7 +81,7 @@ pub enum Reason {
     VolumesNeverShrink,
     /// The topic has grown beyond the segments of the spec, and never shrinks.
     SegmentsNeverShrink,
-    /// The topic was not split, because the clients that the message names could lose the order of keys.
+    /// The topic was not split, because the clients that the message names could lose the order of keys; or it refuses the keys of other protocols.
     OrderAtRisk,
     /// A mirror cannot copy everything; the message names the cause.
     MirrorFailing,
@@ -178,13 +178,13 @@ impl StatusReport {
         }
     }
 
-    /// Stopped, as the spec says. It counts as ready, because Helm and Flux wait for as long as `Ready` is not true.
+    /// Stopped, as the spec says.
     #[must_use]
     pub fn stopped() -> Self {
         let message =
             "no pod runs, and the volumes are kept: remove spec.stopped of the cluster to start it"
                 .into();
-        Self { reason: Reason::Stopped, message, ..Self::ready() }
+        Self { ready: ConditionStatus::False, reason: Reason::Stopped, message, ..Self::ready() }
     }
 
     /// Under way.
@@ -225,7 +225,8 @@ impl StatusReport {
         }
     }
 
-    /// As conditions; a condition whose status is as in `before` keeps its time.
+    /// As conditions; a condition whose status is as in `before` keeps its time. A stopped object has no `Ready`: it serves no
+    /// client, and Helm and Flux would wait for as long as that condition is false.
     #[must_use]
     pub fn conditions(
         &self,
@@ -240,6 +241,7 @@ impl StatusReport {
             (ConditionType::Stalled, truth(self.stalled)),
         ]
         .into_iter()
+        .filter(|(type_, _)| *type_ != ConditionType::Ready || self.reason != Reason::Stopped)
         .map(|(type_, status)| {
             let same = before.iter().find(|c| c.type_ == type_ && c.status == status);
             Condition {
@@ -278,6 +280,14 @@ mod tests {
         assert!(second.iter().all(|c| c.observed_generation == 2 && c.reason == Reason::Rolling));
         assert_eq!(second[1].lasted(Timestamp(9_500)), Duration::from_millis(8_500));
         assert_eq!(second[1].lasted(Timestamp(0)), Duration::ZERO, "a clock that was set back");
+    }
+
+    #[test]
+    fn a_stopped_object_is_neither_ready_nor_waited_for() {
+        let conditions = StatusReport::stopped().conditions(&[], 1, Timestamp(0));
+        let types: Vec<_> = conditions.iter().map(|it| (it.type_, it.status)).collect();
+        let no = ConditionStatus::False;
+        assert_eq!(types, [(ConditionType::Reconciling, no), (ConditionType::Stalled, no)]);
     }
 
     #[test]

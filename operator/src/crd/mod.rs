@@ -43,12 +43,19 @@ pub use client_access::{
     AccessClusterRef, AccessGrant, AccessSecretSpec, ClientNamespace, GemingaAccess,
     GemingaAccessSpec,
 };
-pub use cluster::*;
+pub use cluster::{
+    BackupSpec, BrokerSpec, BrokerStatus, EtcdSpec, GemingaCluster, GemingaClusterSpec,
+    GemingaClusterStatus, LedgerSpec, ServiceSpec, ServiceType, TieringSpec, ZoneStatus,
+};
 pub use conditions::{Condition, ConditionStatus, ConditionType, Reason, StatusReport};
 pub use connection::{GemingaConnection, GemingaConnectionSpec, GemingaConnectionStatus};
 pub use fields::Fields;
 pub use listeners::{Addressing, GrpcListenerSpec, ListenerSpec, ListenersSpec};
-pub use maintenance::*;
+pub(crate) use maintenance::OPERATOR_VERSION;
+pub use maintenance::{
+    DeletedPool, ImageLevel, MaintenanceSpec, REPLACE, RESTART, ReplaceRequest, Replacement,
+    ReplacementState, UpgradeStatus,
+};
 pub use mirror::{GemingaSourceSpec, KafkaSourceSpec, Mirror, MirrorSpec, MirrorStatus};
 pub use namespace::{TopicNamespace, TopicNamespaceSpec};
 pub use network::{IpFamily, TrafficPolicy};
@@ -56,12 +63,17 @@ pub(crate) use policies::own_values;
 pub use policies::{
     BacklogActionSpec, PolicySpec, PolicyValues, SchemaValidationSpec, on_the_wire, policy_in_spec,
 };
-pub use pool::*;
-pub use reference::*;
+pub use pool::{BookiePool, BookiePoolSpec, BookiePoolStatus, DrainNote, StorageSpec};
+pub use reference::{
+    ClusterKind, ClusterRef, DeletionPolicy, PullPolicy, ResourceStatus, Resources, SecretKeyRef,
+};
 pub use schema::{
     Compatibility, Schema, SchemaKind, SchemaReferenceSpec, SchemaSpec, SchemaStatus,
 };
-pub use security::*;
+pub use security::{
+    AUDIENCE, AuthMode, AuthSpec, CA_KEY, CLUSTER_ACCOUNT, IssuerSpec, SecurityStatus, TlsMode,
+    TlsSpec,
+};
 pub use subscription::{
     OnExpiry, OnOverflow, StartAt, Subscription, SubscriptionKind, SubscriptionSpec,
 };
@@ -115,7 +127,8 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
 
 /// Columns of `kubectl get` that every kind has behind its own.
 fn common_columns() -> [CustomResourceColumnDefinition; 3] {
-    let ready = |field: &str| format!(".status.conditions[?(@.type==\"Ready\")].{field}");
+    let of =
+        |type_: &str, field: &str| format!(".status.conditions[?(@.type==\"{type_}\")].{field}");
     let column = |name: &str, type_: &str, json_path: String| CustomResourceColumnDefinition {
         name: name.into(),
         type_: type_.into(),
@@ -123,8 +136,9 @@ fn common_columns() -> [CustomResourceColumnDefinition; 3] {
         ..CustomResourceColumnDefinition::default()
     };
     [
-        column("Ready", "string", ready("status")),
-        column("Reason", "string", ready("reason")),
+        column("Ready", "string", of("Ready", "status")),
+        // All conditions have the same reason, and a stopped object has no Ready.
+        column("Reason", "string", of("Reconciling", "reason")),
         column("Age", "date", ".metadata.creationTimestamp".into()),
     ]
 }

@@ -3,4 +3,4 @@ kind: GemingaCluster
 spec: {stopped: true}
 before: {bookies: 3}
 world: {brokers: {}, oldCluster: {brokers: {replicas: 0}}, server: {silent: stopped}}
-expect: {actions: [], ready: "True", reason: Stopped, status: {bookies: 0}}
+expect: {actions: [], ready: "False", reason: Stopped, status: {bookies: 0}}

@@ -38,7 +38,7 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - jsonPath: .status.conditions[?(@.type=="Reconciling")].reason
       name: Reason
       type: string
     - jsonPath: .metadata.creationTimestamp

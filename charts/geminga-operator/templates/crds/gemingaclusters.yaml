@@ -32,14 +32,14 @@ spec:
       name: Image
       priority: 1
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+    - jsonPath: .status.conditions[?(@.type=="Reconciling")].message
       name: Message
       priority: 1
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - jsonPath: .status.conditions[?(@.type=="Reconciling")].reason
       name: Reason
       type: string
     - jsonPath: .metadata.creationTimestamp

@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::{members::host, plan::Observed};
+use super::{
+    members::host,
+    plan::{Action, Observed},
+};
 use crate::{crd::GemingaClusterSpec, manifest::Manifest, workloads::Owner};
 
 /// On the bundled etcd's pod template: more client URLs, each after a comma.
@@ -44,6 +47,16 @@ pub(super) fn bundled_listeners(owner: &Owner, observed: &Observed) -> Option<Ma
         "metadata": {"name": name, "namespace": owner.namespace},
         "spec": {"template": {"metadata": {"annotations": {ALSO_LISTEN: wanted}}}},
     })))
+}
+
+/// Replaces a pod that is outdated and not ready. Its StatefulSet would wait for it, even if the new template is the cure.
+pub(super) fn stuck_pod(owner: &Owner, observed: &Observed) -> Option<Action> {
+    let pod = observed.unready_etcd.as_ref()?;
+    let set = observed.objects.get(&format!("StatefulSet/{}", bundled_name(&owner.name)))?;
+    let is_current = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+    let revision = set["status"]["updateRevision"].as_str().filter(|_| is_current)?;
+    (pod.revision != revision)
+        .then(|| Action::ReplaceEtcd { pod: pod.name.clone(), uid: pod.uid.clone() })
 }
 
 /// The reason why brokers that work keep their etcd for now. On an empty etcd they would found a second cluster, but a bookie

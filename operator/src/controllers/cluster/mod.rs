@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use k8s_openapi::{
     ByteString,
-    api::core::v1::{Secret, Service},
+    api::core::v1::{Pod, Secret, Service},
 };
 use kube::ResourceExt;
 
@@ -99,6 +99,7 @@ impl Controlled for GemingaCluster {
             Action::Apply(manifest) => kubernetes.apply(manifest).await?,
             Action::GenerateKey(name) => generate_key(&kubernetes, name).await?,
             Action::DeleteService { name, uid } => kubernetes.delete::<Service>(name, uid).await?,
+            Action::ReplaceEtcd { pod, uid } => kubernetes.delete::<Pod>(pod, uid).await?,
             Action::Note(names) => {
                 so_far.managed_policies.clone_from(names);
                 kubernetes.write_status::<Self>(&self.name_any(), so_far).await?;

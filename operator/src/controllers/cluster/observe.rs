@@ -1,5 +1,6 @@
 //! Observes a cluster's current state. Read-only.
 
+use geminga_runtime::clock::Timestamp;
 use k8s_openapi::api::{
     apps::v1::{Deployment, StatefulSet},
     core::v1::{Pod, Service, ServiceAccount},
@@ -8,7 +9,7 @@ use k8s_openapi::api::{
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::plan::{BrokersSeen, Observed, PoolSeen};
+use super::plan::{BrokersSeen, EtcdPodSeen, Observed, PoolSeen};
 use super::zones::PoolZone;
 use crate::{
     controllers::{
@@ -67,6 +68,12 @@ pub(super) async fn observe(
     }
     let etcd = super::etcd::bundled_name(&name);
     if let Some(live) = kubernetes.live::<StatefulSet>(&etcd).await? {
+        if live["status"]["readyReplicas"] != 1 {
+            let selector = format!("statefulset.kubernetes.io/pod-name={etcd}-0");
+            let pods = kubernetes.list::<Pod>(&selector).await?;
+            observed.unready_etcd =
+                pods.first().and_then(|pod| unready_etcd(pod, context.clock.now()));
+        }
         observed.objects.insert(format!("StatefulSet/{etcd}"), live);
     }
     observed.members = super::observe_members::observe(&kubernetes, &name, &cluster.spec).await?;
@@ -92,6 +99,17 @@ pub(super) async fn observe(
         },
     }
     Ok(observed)
+}
+
+fn unready_etcd(pod: &Pod, now: Timestamp) -> Option<EtcdPodSeen> {
+    let is_unready = !pods::is_ready(pod) && pod.metadata.deletion_timestamp.is_none();
+    let revision = pod.labels().get("controller-revision-hash").filter(|_| is_unready)?;
+    Some(EtcdPodSeen {
+        name: pod.name_any(),
+        uid: pod.uid().unwrap_or_default(),
+        revision: revision.clone(),
+        trouble: pods::trouble(pod, now),
+    })
 }
 
 fn pool_seen(pool: BookiePool) -> PoolSeen {

@@ -41,6 +41,8 @@ pub struct Observed {
     pub brokers: Option<BrokersSeen>,
     /// Live objects by `Kind/name`.
     pub objects: BTreeMap<String, Value>,
+    /// The pod of the chart's bundled etcd, if it is not ready.
+    pub unready_etcd: Option<EtcdPodSeen>,
     /// Its brokers and bookies.
     pub members: MembersSeen,
     /// The cluster's pools.
@@ -53,6 +55,20 @@ pub struct Observed {
     pub own_policies: PolicyValues,
     /// The state that upgrades, node drains and deleted pools depend on.
     pub maintenance: MaintenanceSeen,
+}
+
+/// The pod of the bundled etcd.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EtcdPodSeen {
+    /// Its name.
+    pub name: String,
+    /// Its uid.
+    pub uid: String,
+    /// The revision of the StatefulSet that it was made from.
+    pub revision: String,
+    /// A problem that keeps it from running, and that may need intervention.
+    pub trouble: Option<String>,
 }
 
 /// The Deployment.
@@ -99,6 +115,13 @@ pub enum Action {
         /// Exactly this one.
         uid: String,
     },
+    /// Deletes the bundled etcd's pod, so that it gets the present template.
+    ReplaceEtcd {
+        /// Its name.
+        pod: String,
+        /// Exactly this one.
+        uid: String,
+    },
     /// Takes a step for a pool that was deleted.
     DeletedPool {
         /// Its name.
@@ -132,6 +155,7 @@ impl fmt::Display for Action {
             }
             Self::GenerateKey(name) => write!(f, "generate Secret {name} unless it exists"),
             Self::DeleteService { name, .. } => write!(f, "delete Service {name}"),
+            Self::ReplaceEtcd { pod, .. } => write!(f, "replace pod {pod}"),
             Self::DeletedPool { step, .. } => write!(f, "{step}"),
             Self::Note(names) => write!(f, "note policies {}", names.join(", ")),
             Self::Announce(names) => write_announcement(f, names),
@@ -194,7 +218,7 @@ pub fn plan(
     // So is etcd, which Helm has changed whatever the operator makes of the spec.
     let listeners = etcd::bundled_listeners(owner, observed);
     let restarts_etcd = listeners.is_some();
-    actions.extend(listeners.map(Action::Apply));
+    actions.extend(listeners.map(Action::Apply).or_else(|| etcd::stuck_pod(owner, observed)));
     let new_budget = live(&budget).is_none().then_some(budget);
     let checked = maintenance
         .refusal()
@@ -212,7 +236,8 @@ pub fn plan(
         return Plan { actions, status, report };
     }
     let (image, waits) = image(spec, observed);
-    let awaited_bookie = facts.ok().and_then(|_| etcd::awaited_bookie(spec, observed));
+    let brokers_work = facts.is_ok() || members.brokers().any(|broker| broker.ready);
+    let awaited_bookie = etcd::awaited_bookie(spec, observed).filter(|_| brokers_work);
     let manifests = [broker_service(owner, spec), disruption_budget(owner, "broker")];
     let account = spec.auth.as_ref().map(|_| cluster_account(&owner.namespace));
     let services = listeners::services(owner, spec, &observed.objects);
@@ -386,6 +411,9 @@ fn report(
     let wanted = spec.brokers.replicas;
     let too_few = server.map_or(None, |facts| too_few(spec, facts));
     let serves = brokers.ready >= wanted && server.is_ok() && too_few.is_none();
+    if let Some(trouble) = observed.unready_etcd.as_ref().and_then(|pod| pod.trouble.clone()) {
+        return StatusReport::working(false, Reason::PodFailing, trouble);
+    }
     let whole = brokers.ready >= wanted && brokers.updated >= wanted;
     if let Some(trouble) = brokers.trouble.filter(|_| !whole) {
         return StatusReport::working(serves, Reason::PodFailing, trouble);

@@ -25,7 +25,7 @@ use crate::{
     crd::{BookiePool, GemingaCluster},
     kubernetes::Namespace,
     manifest::TEMPLATE,
-    workloads::{bookie_selector, pod_of_claim, pool_selector, set_name},
+    workloads::{NODE_VARIABLE, bookie_selector, pod_of_claim, pool_selector, set_name},
 };
 
 pub(super) async fn observe(
@@ -135,12 +135,15 @@ fn set_seen(set: &Value) -> SetSeen {
 
 fn pod_seen(pod: &Pod, now: Timestamp) -> PodSeen {
     let image = pods::image(pod);
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut variables = containers.flat_map(|container| container.env.iter().flatten());
     PodSeen {
         name: pod.name_any(),
         uid: pod.uid().unwrap_or_default(),
         template: pod.annotations().get(TEMPLATE).cloned().unwrap_or_default(),
         image: image.unwrap_or_default(),
         etcd: Member::of_pod(String::new(), &json!(pod.spec), false).map(|own| own.etcd),
+        lacks_node: !variables.any(|variable| variable.name == NODE_VARIABLE),
         ready: pods::is_ready(pod),
         terminating: pod.meta().deletion_timestamp.is_some(),
         stopped: pods::stopped(pod),

@@ -100,6 +100,8 @@ pub struct PodSeen {
     pub image: String,
     /// Its etcd endpoints.
     pub etcd: Option<Vec<String>>,
+    /// An operator before 0.5.0 made it, so its bookie does not know its node.
+    pub lacks_node: bool,
     /// Its readiness.
     pub ready: bool,
     /// It is being deleted.

@@ -1,5 +1,7 @@
 //! Chooses the next pod to replace: one at a time, and only while all data is fully replicated (U1). Pure.
 
+use geminga_proto::Feature;
+
 use super::plan::{Action, PodSeen, View, Work, bookie, count, ordinal};
 use crate::{controllers::cluster::members::host, crd::Reason, server::ClusterFacts};
 
@@ -15,8 +17,12 @@ impl View<'_> {
             .collect();
         pods.sort_by_key(|(ordinal, _)| *ordinal);
         let replacing = work.replacing.clone();
+        // The node is not in the template's hash. It is worth a restart once every bookie would use it.
+        let uses_nodes =
+            self.facts.is_ok_and(|facts| facts.feature_level >= Feature::LockedCopies.level());
         let outdated = |(_, pod): &&(i32, &PodSeen)| {
-            pod.template != template && replacing.as_ref() != Some(&pod.name)
+            (pod.template != template || (pod.lacks_node && uses_nodes))
+                && replacing.as_ref() != Some(&pod.name)
         };
         let left = pods.iter().filter(outdated).count();
         if left == 0 {
