@@ -26,7 +26,7 @@ pub mod leader;
 pub mod manifest;
 pub mod metrics;
 pub mod operator;
-mod quantity;
+pub mod quantity;
 pub mod server;
 pub mod server_amqp;
 pub mod server_queue;

@@ -1,7 +1,8 @@
 //! Sizes as Kubernetes writes them: `100Gi`, `1500M`, `0.5Ti`.
 
 /// Bytes; none for what is no size. Fractions are rounded up, as Kubernetes does.
-pub(crate) fn bytes(text: &str) -> Option<u128> {
+#[must_use]
+pub fn bytes(text: &str) -> Option<u128> {
     nanos(text).map(|nanos| nanos.div_ceil(NANO))
 }
 

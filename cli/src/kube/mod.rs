@@ -60,7 +60,7 @@ enum KubeCommand {
     Report(report::ReportArgs),
     /// Maintain a CA and certificates in Secrets: create missing ones, and renew those that expire soon.
     Certificates(certificates::CertificatesArgs),
-    /// Start and maintain the members of the chart's three-member etcd. The chart runs these commands.
+    /// Start and maintain the members of the chart's etcd. The chart runs these commands.
     #[command(subcommand)]
     Etcd(etcd::EtcdCommand),
     /// Install the kubectl plugin.

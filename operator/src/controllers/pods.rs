@@ -84,10 +84,15 @@ pub(super) fn stopped(pod: &Pod) -> bool {
 
 /// The end of the log of a pod's broker or bookie that has failed, unless it is ready again.
 pub(super) fn last_words(pod: &Pod) -> Option<&str> {
+    last_end(pod)?.message.as_deref()
+}
+
+/// The latest end of a pod's broker or bookie, unless it is ready again.
+pub(super) fn last_end(pod: &Pod) -> Option<&ContainerStateTerminated> {
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
     let ours = containers.iter().find(|one| is_ours(&one.name) && !one.ready)?;
     let mut states = ours.state.iter().chain(&ours.last_state);
-    states.find_map(|state| state.terminated.as_ref())?.message.as_deref()
+    states.find_map(|state| state.terminated.as_ref())
 }
 
 /// Whether a pod became ready less than `time` ago.
@@ -155,9 +160,12 @@ fn of_container(container: &ContainerStatus, late: bool) -> Option<String> {
 fn ended(end: &ContainerStateTerminated) -> String {
     let reason =
         format!("{} (exit code {})", end.reason.as_deref().unwrap_or("Error"), end.exit_code);
-    // The last words of a log: its last line.
-    let last = end.message.as_deref().and_then(|words| words.trim().lines().last());
-    with_words(&reason, last)
+    with_words(&reason, end.message.as_deref().and_then(cause))
+}
+
+/// The last line of a log that is not a hint at the next step.
+fn cause(log: &str) -> Option<&str> {
+    log.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with("next: "))
 }
 
 fn with_words(reason: &str, words: Option<&str>) -> String {
@@ -251,6 +259,14 @@ mod tests {
         let mut slow = waits("ContainerCreating", "", json!({}));
         slow["startTime"] = json!("1970-01-01T00:50:00Z");
         assert!(trouble(&pod(slow), NOW).is_some_and(|said| said.contains("volume")));
+    }
+
+    #[test]
+    fn the_cause_of_an_exit_is_quoted_and_not_the_hint_after_it() {
+        let log = "starting\nerror: the disk is lost\nnext: geminga bookie ls\n";
+        let crashed = json!({"terminated": {"exitCode": 1, "message": log}});
+        let said = trouble(&pod(waits("CrashLoopBackOff", "", crashed)), NOW).expect("it fails");
+        assert!(said.ends_with("(exit code 1): error: the disk is lost"), "{said}");
     }
 
     #[test]

@@ -21,13 +21,14 @@ fn number(variable: &str) -> Option<u64> {
     env::var(variable).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Checks the invariants in `seeds` runs, and that those runs reached each of `situations`.
-fn check(model: Model, seeds: u64, situations: &[&str]) {
+/// Checks the invariants in `seeds` runs and in the `regressions`, and that those runs reached each of `situations`.
+fn check(model: Model, seeds: u64, regressions: &[u64], situations: &[&str]) {
     let count = number("MODEL_SEEDS").unwrap_or(seeds);
     let chosen = number("SEED").map_or(0..count, |seed| seed..seed + 1);
     let is_whole = chosen.start == 0 && chosen.end >= seeds;
     let (mut reached, mut failures, mut first) = (BTreeSet::new(), Vec::new(), None);
-    for seed in chosen {
+    let further = regressions.iter().copied().filter(|seed| is_whole && *seed >= count);
+    for seed in chosen.chain(further) {
         let mut run = Run::new(seed, None);
         if let Err(violation) = model(&mut run) {
             failures.push(format!("SEED={seed}: {violation}"));
@@ -53,12 +54,12 @@ fn assert_caught(model: Model, mutant: Mutant, invariant: Invariant) {
 
 #[test]
 fn a_cluster_keeps_its_data_and_ends_ready_or_names_the_cause() {
-    check(cluster::run, 30, cluster::SITUATIONS);
+    check(cluster::run, 30, &[88, 108, 183, 227], cluster::SITUATIONS);
 }
 
 #[test]
 fn declared_resources_are_kept_and_each_object_ends_ready_or_names_the_cause() {
-    check(resources::run, 100, resources::SITUATIONS);
+    check(resources::run, 100, &[], resources::SITUATIONS);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What both models share: the invariants, the mutants, and a run's randomness, clock and log.
+//! The parts that both models share: the invariants, the mutants, and a run's randomness, clock and log.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -44,7 +44,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A fault in what a plan is told or in what it reports. Each shows that an invariant can fail.
+/// A fault in a plan's input or in its report. Each shows that an invariant can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {
     HideClaims,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use geminga_operator::quantity;
 use geminga_runtime::units::Period;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 use kube::{
@@ -38,32 +39,18 @@ pub(crate) struct GrowArgs {
 #[derive(Clone, Debug)]
 struct Size {
     text: String,
-    bytes: f64,
+    bytes: u128,
 }
 
 impl Size {
-    fn fits_in(&self, quantity: &Value) -> bool {
-        let other = quantity.as_str().and_then(|text| parse_size(text).ok());
-        other.is_some_and(|other| other.bytes.ceil() >= self.bytes.floor())
+    fn fits_in(&self, other: &Value) -> bool {
+        other.as_str().and_then(quantity::bytes).is_some_and(|other| other >= self.bytes)
     }
 }
 
 fn parse_size(text: &str) -> Result<Size, String> {
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit = &text[number.len()..];
-    let power = |base: f64, units: [&str; 6]| {
-        units.into_iter().zip(1..).find(|(one, _)| *one == unit).map(|(_, n)| base.powi(n))
-    };
-    let factor = match unit {
-        "" => Some(1.0),
-        "m" => Some(0.001),
-        _ => power(1000.0, ["k", "M", "G", "T", "P", "E"])
-            .or_else(|| power(1024.0, ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"])),
-    };
-    match (number.parse::<f64>(), factor) {
-        (Ok(number), Some(factor)) if number > 0.0 => {
-            Ok(Size { text: text.to_owned(), bytes: number * factor })
-        }
+    match quantity::bytes(text) {
+        Some(bytes) if bytes > 0 => Ok(Size { text: text.to_owned(), bytes }),
         _ => Err("expected a size such as 32Gi".to_owned()),
     }
 }

@@ -19,7 +19,7 @@ use crate::{
         Planned,
         marks::Marks,
         policies::{Changes, DueChanges, due_changes, mention_waiting, write_announcement},
-        pool::plan::{Action as PoolAction, ServerSeen},
+        pool::plan::{Action as PoolAction, ServerSeen, ordinal},
     },
     crd::{
         AuthMode, BrokerStatus, GemingaClusterSpec, GemingaClusterStatus, PolicyValues, Reason,
@@ -29,7 +29,7 @@ use crate::{
     server::ClusterFacts,
     workloads::{
         Overrides, Owner, broker_name, broker_selector, broker_service, check_exposure,
-        cluster_account, disruption_budget, stores,
+        cluster_account, disruption_budget, set_name, stores,
     },
 };
 
@@ -437,7 +437,10 @@ fn report(
         return StatusReport::working(serves, Reason::Rolling, why);
     }
     match (server, too_few) {
-        (Ok(_), Some(why)) => StatusReport::working(false, Reason::Starting, why),
+        (Ok(facts), Some(why)) => {
+            let short = observed.pools.iter().find_map(|pool| short_of_bookies(pool, facts));
+            StatusReport::working(false, Reason::Starting, why + &short.unwrap_or_default())
+        }
         (Ok(_), None) => StatusReport::ready(),
         (Err(_), _) if wanted == 0 => StatusReport::ready(),
         (Err(why), _) => StatusReport::unknown(Reason::ServerUnreachable, why),
@@ -448,6 +451,19 @@ fn report(
 fn too_few(spec: &GemingaClusterSpec, facts: &ClusterFacts) -> Option<String> {
     let (there, needed) = (registered(facts), spec.ledgers.ack_quorum);
     (there < needed).then(|| format!("{there} bookies are registered, a receipt needs {needed}"))
+}
+
+/// The end of a sentence about a pool with fewer registered bookies than it asks for. Its own status has the cause.
+fn short_of_bookies(pool: &PoolSeen, facts: &ClusterFacts) -> Option<String> {
+    let PoolSeen { name, replicas, .. } = pool;
+    let set = set_name(name);
+    let own = facts.bookies.iter().filter(|it| it.registered && ordinal(&set, &it.id).is_some());
+    let there = i32::try_from(own.count()).unwrap_or(i32::MAX);
+    (there < *replicas).then(|| {
+        format!(
+            "; pool {name} has {there} of {replicas}: kubectl describe bookiepool {name} tells why"
+        )
+    })
 }
 
 fn registered(facts: &ClusterFacts) -> i32 {

@@ -14,6 +14,7 @@ impl View<'_> {
     /// Returns the number of bookies to run now, and plans drain notes, drains, and the deletion of removed bookies' volumes.
     pub(super) fn members(&self, wanted: i32, work: &mut Work) -> i32 {
         work.notes.clone_from(&self.before.drains);
+        self.adopt_drains(wanted, work);
         let Some(set) = self.observed.set.as_ref().filter(|_| !was_stopped(self.observed)) else {
             return self.first_members(work, wanted);
         };
@@ -56,6 +57,18 @@ impl View<'_> {
             work.noted.push(Action::Note(work.notes.clone()));
         }
         replicas
+    }
+
+    /// An uninstall deletes the notes, but not the server's drains. So a pool that first meets its server notes the drains of the
+    /// bookies that it wants, in order to cancel them.
+    fn adopt_drains(&self, wanted: i32, work: &mut Work) {
+        let (None, Ok(facts)) = (&self.before.cluster_id, self.facts) else { return };
+        for found in (0..wanted).filter_map(|ordinal| bookie(facts, &self.name(ordinal))) {
+            let is_noted = work.notes.iter().any(|note| note.bookie == found.id);
+            if !is_noted && found.drain.as_ref().is_some_and(|drain| !drain.proven) {
+                work.note(&found.id, 0, 0, "", false);
+            }
+        }
     }
 
     fn lowest_proven(&self, notes: &[DrainNote]) -> i32 {
@@ -119,7 +132,16 @@ impl View<'_> {
             match noted {
                 Some(_) if found.draining => work.then.push(Action::CancelDrain(name)),
                 Some(noted) => drop(work.notes.remove(noted)), // taken back, and seen to be
-                None => {}
+                // An administrator's drain is left alone, but a blocked one keeps the bookie from taking ledgers for good.
+                None => {
+                    if let Some(drain) = found.drain.as_ref().filter(|it| !it.blocked.is_empty()) {
+                        let why = format!(
+                            "the drain of {name}, which this pool did not request, is blocked: {}; add bookies, or cancel the drain",
+                            drain.blocked
+                        );
+                        work.working.push((Reason::DrainBlocked, why));
+                    }
+                }
             }
         }
     }

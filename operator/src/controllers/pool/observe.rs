@@ -86,9 +86,9 @@ pub(in crate::controllers) async fn workload(
         observed.objects.insert("Service".into(), live);
     }
     let pods = kubernetes.list::<Pod>(&selector).await?;
-    observed.pods = pods.iter().map(|pod| pod_seen(pod, now)).collect();
     // Claims of a StatefulSet carry its selector's labels.
     let claims = kubernetes.list::<PersistentVolumeClaim>(&selector).await?;
+    observed.pods = pods.iter().map(|pod| pod_seen(pod, &claims, now)).collect();
     let ours = |claim: &&PersistentVolumeClaim| {
         pod_of_claim(&claim.name_any()).is_some_and(|pod| ordinal(&set, pod).is_some())
     };
@@ -105,7 +105,7 @@ async fn others(
 ) -> Result<Option<String>, Error> {
     let selector = bookie_selector(cluster);
     let pods = kubernetes.list::<Pod>(&selector).await?;
-    let pods: Vec<PodSeen> = pods.iter().map(|pod| pod_seen(pod, now)).collect();
+    let pods: Vec<PodSeen> = pods.iter().map(|pod| pod_seen(pod, &[], now)).collect();
     for set in kubernetes.list::<StatefulSet>(&selector).await? {
         let name = set.name_any();
         if name == own {
@@ -133,7 +133,7 @@ fn set_seen(set: &Value) -> SetSeen {
     }
 }
 
-fn pod_seen(pod: &Pod, now: Timestamp) -> PodSeen {
+fn pod_seen(pod: &Pod, claims: &[PersistentVolumeClaim], now: Timestamp) -> PodSeen {
     let image = pods::image(pod);
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut variables = containers.flat_map(|container| container.env.iter().flatten());
@@ -148,8 +148,7 @@ fn pod_seen(pod: &Pod, now: Timestamp) -> PodSeen {
         terminating: pod.meta().deletion_timestamp.is_some(),
         stopped: pods::stopped(pod),
         too_old: pods::last_words(pod).is_some_and(is_refusal),
-        decommissioned: pods::last_words(pod)
-            .is_some_and(|log| is_decommissioned(&pod.name_any(), log)),
+        decommissioned: is_decommissioned(pod, claims),
         permission: pod.annotations().get(PERMISSION).map(|value| value == "true"),
         trouble: pods::trouble(pod, now),
     }

@@ -416,6 +416,8 @@ pub fn plan(
     actions.extend(work.first);
     actions.extend(work.then);
     actions.extend(work.expansions);
+    // A refused drain ends the turn, and the other steps may be the cure.
+    actions.sort_by_key(|action| matches!(action, Action::Drain(_)));
     Plan { actions, status, report }
 }
 
@@ -454,7 +456,7 @@ pub(super) struct Work {
     pub(super) noted: Vec<Action>,
     pub(super) first: Vec<Action>,
     pub(super) then: Vec<Action>,
-    /// These come last, and may fail.
+    /// These may fail, and only drains follow them.
     pub(super) expansions: Vec<Action>,
     /// The progress of expansions.
     pub(super) growing: Option<String>,

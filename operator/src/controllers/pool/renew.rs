@@ -3,12 +3,20 @@
 //! An uninstall deletes the status with its drain notes, but the server completes the drain. The bookie then never starts on its
 //! volume again, and says that it was decommissioned. It says so only on the auditor's evidence, so that confirms the drain (DC1).
 
-use super::plan::{Action, PodSeen, View, Work, bookie, ordinal};
-use crate::crd::Reason;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
 
-/// Whether the log of this bookie says that it did not start because its drain is complete.
-pub(super) fn is_decommissioned(bookie: &str, log: &str) -> bool {
-    log.contains(&format!("bookie {bookie} was decommissioned"))
+use super::plan::{Action, PodSeen, View, Work, bookie, ordinal};
+use crate::{controllers::pods, crd::Reason, workloads::pod_of_claim};
+
+/// Whether this pod's bookie did not start because its drain is complete. Its log says nothing about a claim that is newer.
+pub(super) fn is_decommissioned(pod: &Pod, claims: &[PersistentVolumeClaim]) -> bool {
+    let Some(end) = pods::last_end(pod) else { return false };
+    let (Some(log), Some(ended)) = (&end.message, &end.finished_at) else { return false };
+    let name = pod.name_any();
+    let mut own = claims.iter().filter(|it| pod_of_claim(&it.name_any()) == Some(name.as_str()));
+    log.contains(&format!("bookie {name} was decommissioned"))
+        && own.all(|it| it.metadata.creation_timestamp.as_ref().is_some_and(|at| at.0 <= ended.0))
 }
 
 impl View<'_> {
@@ -35,5 +43,39 @@ impl View<'_> {
         let why = format!("{} was drained, and starts again on an empty volume", pod.name);
         work.working.insert(0, (Reason::Starting, why));
         work.replacing = Some(pod.name.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn exit(bookie: &str) -> Value {
+        let log = format!("error: bookie {bookie} was decommissioned");
+        json!({"terminated": {"exitCode": 1, "message": log, "finishedAt": "2026-01-02T00:00:00Z"}})
+    }
+
+    fn is_drained(state: &Value, last: &Value, claim_created: &str) -> bool {
+        let pod = json!({"metadata": {"name": "a-bookie-1"}, "status": {"containerStatuses": [{
+            "name": "bookie", "image": "i", "imageID": "", "ready": false, "restartCount": 1,
+            "state": state, "lastState": last,
+        }]}});
+        let claim =
+            json!({"metadata": {"name": "data-a-bookie-1", "creationTimestamp": claim_created}});
+        let pod: Pod = from_value(pod).expect("a pod");
+        let claim: PersistentVolumeClaim = from_value(claim).expect("a claim");
+        is_decommissioned(&pod, &[claim])
+    }
+
+    #[test]
+    fn only_the_latest_exit_of_this_bookie_on_these_claims_counts() {
+        let (older, newer) = ("2026-01-01T00:00:00Z", "2026-01-03T00:00:00Z");
+        let (own, waiting) = (exit("a-bookie-1"), json!({"waiting": {}}));
+        assert!(is_drained(&waiting, &own, older));
+        assert!(!is_drained(&waiting, &own, newer));
+        assert!(!is_drained(&waiting, &exit("a-bookie-10"), older));
+        assert!(!is_drained(&json!({"terminated": {"exitCode": 137}}), &own, older));
     }
 }

@@ -1,4 +1,4 @@
-//! Judges the plans by what is true in the model, never by what they were told.
+//! Judges the plans by what is true in the model, never by their input.
 
 use geminga_operator::{
     controllers::pool::plan::Action,

@@ -1,4 +1,4 @@
-//! What the plans are told about the model, as the controllers' `observe.rs` would read it.
+//! The plans' input from the model, as the controllers' `observe.rs` would read it.
 
 use geminga_operator::{
     controllers::{

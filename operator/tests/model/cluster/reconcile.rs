@@ -123,7 +123,7 @@ impl World {
         Ok(())
     }
 
-    /// What happens before the action with this index. Returns whether the operator survives it.
+    /// Lets the world move on before the action with this index. Returns whether the operator survives it.
     fn goes_on(&mut self, at: usize, run: &mut Run) -> Result<bool, Violation> {
         if !run.is_calm && run.random.chance(0.2) {
             self.tick(run)?;

@@ -1,4 +1,4 @@
-//! The processes in the pods: cookies, registrations, data on volumes, and drains with their proofs (D7, DC1).
+//! The processes in the pods: cookies, registrations, data on volumes, and drains with their evidence (D7, DC1).
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) const TOO_FEW: &str = "too few writable bookies would be left";
 const DRAIN_TICKS: u32 = 5;
 const SCANS: u32 = 2;
 
-/// What etcd stores. It outlives an uninstall.
+/// The contents of etcd. It outlives an uninstall.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Server {
     cookies: BTreeMap<String, Cookie>,

@@ -1,4 +1,4 @@
-//! What a user does with Helm and kubectl.
+//! A user's steps with Helm and kubectl.
 
 use geminga_operator::crd::{BookiePoolSpec, GemingaClusterSpec};
 use serde_json::{Value, json};

@@ -33,7 +33,7 @@ fn declaration(object: &Object) -> Declaration {
     Declaration::of(object.kind(), &read(&json["metadata"]), &json).expect("it declares")
 }
 
-/// The operator's index, and the objects as it was last told of them.
+/// The operator's index, and the objects as it last saw them.
 #[derive(Default)]
 pub(super) struct Watch {
     index: Index,
