@@ -54,7 +54,7 @@ fn assert_caught(model: Model, mutant: Mutant, invariant: Invariant) {
 
 #[test]
 fn a_cluster_keeps_its_data_and_ends_ready_or_names_the_cause() {
-    check(cluster::run, 30, &[88, 108, 183, 227], cluster::SITUATIONS);
+    check(cluster::run, 30, &[65, 88, 108, 183, 227], cluster::SITUATIONS);
 }
 
 #[test]

@@ -6,4 +6,4 @@ world:
   running: 4
   claims: {data-pool-bookie-4: {name: data-pool-bookie-4, requested: 10Gi}}
   bookies: {pool-bookie-4: {id: pool-bookie-4}}
-expect: {actions: ["note drains [pool-bookie-4]", drain bookie pool-bookie-4], ready: "True", also: Reconciling, reason: Draining}
+expect: {actions: ["note drains [pool-bookie-4]", apply StatefulSet pool-bookie with 5 replicas], ready: "True", also: Reconciling, reason: Starting}

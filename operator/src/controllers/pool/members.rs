@@ -108,7 +108,10 @@ impl View<'_> {
                     note.blocked.clone_from(&drain.blocked);
                     note.proven |= drain.proven;
                 }
-                Some(_) => {}
+                // One that has joined again after its confirmation may hold data again.
+                Some(found) => {
+                    note.proven &= found.registered || self.pod(&found.id).is_some();
+                }
                 None => {
                     note.proven = true;
                     (note.bytes_left, note.ledgers_left) = (0, 0);
@@ -158,14 +161,11 @@ impl View<'_> {
 
     /// Drains bookies that have a cookie, but neither an ordinal nor a volume with data to start on. Their ledgers are re-replicated from the other bookies' copies, as in any drain.
     fn drain_strays(&self, facts: &ClusterFacts, replicas: i32, work: &mut Work) {
-        // One that has joined again after its confirmation needs a new drain, and is started once that is noted.
-        let was_confirmed = |id: &str| work.notes.iter().any(|n| n.proven && n.bookie == id);
         let stray = |bookie: &&BookieFacts| {
             ordinal(&self.set, &bookie.id).is_some_and(|ordinal| ordinal >= replicas)
                 && !bookie.registered
                 && self.pod(&bookie.id).is_none()
                 && (bookie.drain.as_ref().is_some_and(|drain| drain.proven)
-                    || was_confirmed(&bookie.id)
                     || self.claims(&bookie.id).iter().all(|claim| claim.terminating))
         };
         let highest = facts.bookies.iter().filter(stray).max_by_key(|b| ordinal(&self.set, &b.id));
