@@ -12,30 +12,41 @@
 use geminga_proto::{ids::Offset, records::Damaged, v1::PayloadFormat};
 
 use crate::{
-    Payload, StoredBatch, damaged,
+    Payload, Record, StoredBatch, damaged,
     kafka::{self, Served},
     native,
     payload::Writer,
 };
 
-/// Reads the batch in its own format and writes it in that of `W`.
-fn convert<'a, W: Writer<'a>>(
-    stored: &'a StoredBatch,
+/// Reads the batch in its own format and writes it in that of `W`. `new_writer` gets an estimate of the records' size.
+fn convert<W: Writer>(
+    stored: &StoredBatch,
     format: PayloadFormat,
+    new_writer: impl FnOnce(usize) -> W,
 ) -> Result<W::Output, Damaged> {
     if stored.chunk_to_join(format).is_some() {
         return Err(damaged("it is a chunk of a larger message"));
     }
-    let mut records = stored.records()?.for_format(format);
-    let mut writer = W::new(stored, records.bytes() + 8 * stored.header.count as usize);
     let skips_damaged = W::SKIPS_DAMAGED && !stored.is_pulsar();
-    while let Some(record) = records.read() {
-        match record {
-            Ok(record) if record.place < stored.header.count => writer.write(&record),
-            _ if skips_damaged => {}
-            Ok(_) => return Err(damaged("it has more offsets than its entry")),
-            Err(why) => return Err(why),
+    let write = |writer: &mut W, record: Result<Record<'_>, Damaged>| match record {
+        Ok(record) if record.place < stored.header.count => {
+            writer.write(&record);
+            Ok(())
         }
+        _ if skips_damaged => Ok(()),
+        Ok(_) => Err(damaged("it has more offsets than its entry")),
+        Err(why) => Err(why),
+    };
+    // It may hold many times what a reader takes at once, so it is never in memory as a whole.
+    if let Some(batch) = stored.compressed_kafka() {
+        let mut writer = new_writer(stored.payload.len());
+        batch.for_each_record(|record| write(&mut writer, Ok(record)))?;
+        return Ok(writer.finish());
+    }
+    let mut records = stored.records()?.for_format(format);
+    let mut writer = new_writer(records.bytes() + 8 * stored.header.count as usize);
+    while let Some(record) = records.read() {
+        write(&mut writer, record)?;
     }
     Ok(writer.finish())
 }
@@ -59,19 +70,20 @@ pub fn as_native(
         if !all.is_empty() && bytes >= bytes_max {
             return (all, false);
         }
-        if is_foreign(&batch) {
+        let (end, bytes_left) = (batch.end(), bytes_max.saturating_sub(bytes));
+        let converted = is_foreign(&batch).then(|| {
             on_conversion();
-        }
-        let parts = is_foreign(&batch)
-            .then(|| convert::<native::Parts<'_>>(&batch, PayloadFormat::Native).ok())
-            .flatten()
-            .unwrap_or_else(|| vec![batch]);
+            let new_writer = |size| native::Parts::new(&batch, size, from, bytes_left);
+            convert(&batch, PayloadFormat::Native, new_writer).ok()
+        });
+        let parts = converted.flatten().unwrap_or_else(|| vec![batch]);
+        let is_cut = parts.last().is_some_and(|last| last.end() < end);
         for part in parts.into_iter().filter(|part| part.end() > from) {
-            if !all.is_empty() && bytes >= bytes_max {
-                return (all, false);
-            }
             bytes += part.payload.len();
             all.push(part);
+        }
+        if is_cut {
+            return (all, false);
         }
     }
     (all, true)
@@ -91,7 +103,8 @@ pub fn as_kafka(stored: &StoredBatch) -> Result<Served, Damaged> {
         return Ok(Served::empty());
     }
     let Payload::Kafka(batch) = Payload::of(header, &stored.payload)? else {
-        let converted = convert::<kafka::BatchWriter>(stored, PayloadFormat::KafkaV2);
+        let converted =
+            convert(stored, PayloadFormat::KafkaV2, |size| kafka::BatchWriter::new(stored, size));
         return Ok(converted.unwrap_or_else(|_| match stored.is_pulsar() {
             true => kafka::undecodable(stored),
             false => Served::empty(),

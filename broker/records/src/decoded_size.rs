@@ -45,7 +45,7 @@ impl StoredBatch {
         Some(Self { base_offset: self.base_offset, header: self.header.clone(), payload })
     }
 
-    fn compressed_kafka(&self) -> Option<kafka::Batch<'_>> {
+    pub(crate) fn compressed_kafka(&self) -> Option<kafka::Batch<'_>> {
         (self.header.format() == PayloadFormat::KafkaV2).then_some(())?;
         kafka::Batch::of(&self.payload).ok().filter(|batch| batch.codec() != 0)
     }

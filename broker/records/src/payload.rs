@@ -7,7 +7,7 @@ use geminga_proto::{
     v1::{self, PayloadFormat},
 };
 
-use crate::{StoredBatch, damaged, kafka, native, pulsar};
+use crate::{damaged, kafka, native, pulsar};
 
 /// A payload whose format and codec are known. Nothing of it is inflated or copied yet.
 #[derive(Clone, Copy, Debug)]
@@ -246,15 +246,12 @@ impl<'a> Iterator for Headers<'a> {
 }
 
 /// Writes the records of a stored batch in one format, at the same offsets.
-pub(crate) trait Writer<'a> {
+pub(crate) trait Writer {
     type Output;
 
     /// Whether damaged records are left out, because readers of this format would stop at them for good. Otherwise the
     /// conversion fails.
     const SKIPS_DAMAGED: bool;
-
-    /// Begins to convert `source`, whose records have about so many bytes.
-    fn new(source: &'a StoredBatch, bytes: usize) -> Self;
 
     /// Appends a record. Places rise, may have gaps, and lie within the source.
     fn write(&mut self, record: &Record<'_>);

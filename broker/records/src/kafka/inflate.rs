@@ -1,8 +1,8 @@
 //! Kafka's four compression codecs. Sizes that a batch declares are never trusted (S5). Pure.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use geminga_proto::records::Damaged;
 
 use super::damaged;
@@ -31,7 +31,7 @@ pub fn inflate_within(codec: u16, packed: Bytes, max: usize) -> Result<Option<By
         1 => read_all(flate2::bufread::MultiGzDecoder::new(&packed[..]), max),
         2 => snappy(&packed, max),
         3 => read_all(lz4_flex::frame::FrameDecoder::new(&packed[..]), max),
-        4 => read_all(zstd_decoder(&packed).map_err(damaged)?, max),
+        4 => read_all(zstd_decoder(&packed[..]).map_err(damaged)?, max),
         _ => Err(damaged("its compression is unknown")),
     }
 }
@@ -48,7 +48,17 @@ pub(super) fn measure(codec: u16, packed: &[u8], max: usize) -> usize {
     bytes.min(max)
 }
 
-fn zstd_decoder(packed: &[u8]) -> io::Result<impl Read> {
+/// The decompressed bytes, without a bound. Snappy has no decoder for a stream, and is decompressed as a whole.
+pub(super) fn decoder(codec: u16, packed: Bytes) -> Result<Box<dyn Read>, Damaged> {
+    Ok(match codec {
+        1 => Box::new(flate2::bufread::MultiGzDecoder::new(packed.reader())),
+        3 => Box::new(lz4_flex::frame::FrameDecoder::new(packed.reader())),
+        4 => Box::new(zstd_decoder(packed.reader()).map_err(damaged)?),
+        _ => Box::new(inflate(codec, packed)?.ok_or_else(too_large)?.reader()),
+    })
+}
+
+fn zstd_decoder(packed: impl BufRead) -> io::Result<impl Read> {
     let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)?;
     decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
     Ok(decoder)
@@ -86,7 +96,9 @@ fn read_all(from: impl Read, max: usize) -> Result<Option<Bytes>, Damaged> {
 }
 
 fn snappy(packed: &[u8], max: usize) -> Result<Option<Bytes>, Damaged> {
-    let mut plain = Vec::new();
+    // Growing would copy it. The declared size is not believed beyond what the input can hold.
+    let expected = snappy_declared(packed).min(packed.len() * SNAPPY_RATIO_MAX).min(max);
+    let mut plain = Vec::with_capacity(expected);
     let Some(framed) = packed.strip_prefix(XERIAL) else {
         return Ok(snappy_block(packed, &mut plain, max)?.then(|| plain.into()));
     };

@@ -15,6 +15,7 @@ mod inflate;
 #[cfg(test)]
 pub(crate) mod other_side;
 mod reader;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -268,9 +269,12 @@ impl<'a> Batch<'a> {
 
     fn inflate_if_bounded(self, bytes_max: usize) -> Result<Option<Records>, Damaged> {
         let plain = inflate::inflate_within(self.codec(), self.0.slice(RECORDS_AT..), bytes_max)?;
+        Ok(plain.map(|plain| self.records_in(plain)))
+    }
+
+    fn records_in(self, plain: Bytes) -> Records {
         let first_time_ms = i64::from_be_bytes(self.field(FIRST_TIME_AT));
-        let times = (first_time_ms, self.append_time_ms());
-        Ok(plain.map(|plain| Records::new(plain, (self.count(), self.span()), times)))
+        Records::new(plain, (self.count(), self.span()), (first_time_ms, self.append_time_ms()))
     }
 }
 

@@ -59,8 +59,17 @@ impl Records {
 
     #[inline]
     pub(crate) fn read(&self, position: &mut Position) -> Option<Result<Record<'_>, Damaged>> {
+        self.read_first(self.plain.get(position.at..)?, position)
+    }
+
+    /// The record at the start of `bytes`, which stand for those at the position.
+    #[inline]
+    pub(super) fn read_first<'a>(
+        &self,
+        mut bytes: &'a [u8],
+        position: &mut Position,
+    ) -> Option<Result<Record<'a>, Damaged>> {
         let Position { at, read, least } = *position;
-        let mut bytes = self.plain.get(at..)?;
         position.at = usize::MAX;
         if read == self.count {
             return (!bytes.is_empty()).then(|| Err(damaged("it holds more records than it says")));
@@ -110,7 +119,7 @@ fn nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     }
 }
 
-fn varint(rest: &mut &[u8]) -> Option<i64> {
+pub(super) fn varint(rest: &mut &[u8]) -> Option<i64> {
     let zigzag = decode_varint(rest).ok()?;
     Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }

@@ -167,6 +167,29 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
+    fn records_read_one_at_a_time_are_those_of_the_whole_batch_or_fail_with_it(
+        all in any_records(),
+        change in option::of((any::<sample::Index>(), any::<u8>())),
+        cut in 0..3usize,
+    ) {
+        let plain = packed(&all, PLAIN);
+        let mut records = plain[RECORDS_AT..plain.len() - cut].to_vec();
+        if let Some((at, byte)) = change {
+            *at.get_mut(&mut records) = byte;
+        }
+        let payload = with_records(&plain, 4, &zstd::bulk::compress(&records, 1).expect("memory"));
+        let batch = Batch::of(&payload).expect("its head is sound");
+        let facts = |record: Record<'_>| (record.place, record.time_ms, record.whole.to_vec());
+        let whole: Result<Vec<_>, _> = batch.inflate().expect("sound").iter().map(|it| it.map(facts)).collect();
+        let mut visited = Vec::new();
+        let result = batch.for_each_record(|record| {
+            visited.push(facts(record));
+            Ok(())
+        });
+        prop_assert_eq!(result.ok().map(|()| visited), whole.ok());
+    }
+
+    #[test]
     fn a_batch_that_was_tampered_with_panics_nowhere_and_keeps_its_offsets(
         all in any_records(),
         packing in sample::select(PACKINGS),
@@ -323,6 +346,21 @@ fn a_batch_of_20_mib_becomes_several_with_the_same_bounds_from_any_offset() {
         let holder = parts.iter().position(|part| from < part.end()).expect("one holds it");
         let (read, is_all) = as_native(vec![batch.clone()], PayloadFormat::Native, from, 1, || ());
         assert!(read == parts[holder..=holder] && is_all == (holder == 3), "from {from}");
+    }
+}
+
+#[test]
+fn a_read_of_a_compressed_batch_holds_only_the_part_that_it_returns() {
+    let one = |n: u8| Said { value: Some(vec![n; 1 << 20].into()), ..Said::default() };
+    let all: Vec<_> = (0..50).map(one).collect();
+    for compression in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
+        let batch = entry(&all, Packing::Theirs(compression));
+        let mut read = Vec::new();
+        let allocated = allocation_counter::measure(|| {
+            read = as_native(vec![batch], PayloadFormat::Native, BASE.advance(27), 1, || ()).0;
+        });
+        assert!(read.iter().flat_map(fetch).eq(numbered(&all).drain(25..30)));
+        assert!(allocated.bytes_max < 32 << 20, "{compression:?}: {}", allocated.bytes_max);
     }
 }
 

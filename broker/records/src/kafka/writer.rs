@@ -57,15 +57,18 @@ pub(crate) struct BatchWriter {
     max_time_ms: i64,
 }
 
-impl Writer<'_> for BatchWriter {
-    type Output = Served;
-
-    const SKIPS_DAMAGED: bool = true;
-
-    fn new(source: &StoredBatch, bytes: usize) -> Self {
+impl BatchWriter {
+    /// Begins to convert `source`, whose records have about so many bytes.
+    pub(crate) fn new(source: &StoredBatch, bytes: usize) -> Self {
         let (batch, kept) = (empty(source.header.count, bytes), source.kept_flags());
         Self { batch, kept, count: 0, first_time_ms: None, max_time_ms: -1 }
     }
+}
+
+impl Writer for BatchWriter {
+    type Output = Served;
+
+    const SKIPS_DAMAGED: bool = true;
 
     fn write(&mut self, record: &Record<'_>) {
         let Record { place, time_ms, key, value, .. } = *record;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes};
 use geminga_proto::{
+    ids::Offset,
     key_hash::key_hash,
     records::BATCH_BYTES_MAX,
     storage::v1::EntryHeader,
@@ -31,6 +32,10 @@ pub(crate) struct Parts<'a> {
     stored: &'a StoredBatch,
     /// Of a batch of a compacted view.
     kept: Option<Vec<bool>>,
+    /// Parts that end by this offset are not kept.
+    from: Offset,
+    /// The bytes that further parts may have. None: it has enough parts, and writes no more.
+    bytes_left: Option<usize>,
     done: Vec<StoredBatch>,
     /// The place at which the part in work begins.
     first: u32,
@@ -40,24 +45,15 @@ pub(crate) struct Parts<'a> {
     headers: Vec<u8>,
 }
 
-impl<'a> Writer<'a> for Parts<'a> {
+impl Writer for Parts<'_> {
     type Output = Vec<StoredBatch>;
 
     const SKIPS_DAMAGED: bool = false;
 
-    fn new(stored: &'a StoredBatch, bytes: usize) -> Self {
-        Self {
-            stored,
-            kept: stored.kept_flags(),
-            done: Vec::new(),
-            first: 0,
-            payload: Vec::with_capacity(bytes.min(BATCH_BYTES_MAX)),
-            index: RecordIndex::default(),
-            headers: Vec::new(),
-        }
-    }
-
     fn write(&mut self, record: &Record<'_>) {
+        if self.bytes_left.is_none() {
+            return;
+        }
         self.fill_to(record.place);
         let mut headers = std::mem::take(&mut self.headers);
         headers.clear();
@@ -73,7 +69,34 @@ impl<'a> Writer<'a> for Parts<'a> {
     }
 }
 
-impl Parts<'_> {
+impl<'a> Parts<'a> {
+    /// Begins to convert records of about so many `bytes`. It keeps the parts from the one that holds `from` until they have
+    /// `bytes_max`, and at least that one.
+    pub(crate) fn new(
+        stored: &'a StoredBatch,
+        bytes: usize,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            stored,
+            kept: stored.kept_flags(),
+            from,
+            bytes_left: Some(bytes_max),
+            done: Vec::new(),
+            first: 0,
+            payload: Vec::with_capacity(bytes.min(BATCH_BYTES_MAX)),
+            index: RecordIndex::default(),
+            headers: Vec::new(),
+        }
+    }
+
+    fn keep(&mut self, part: StoredBatch) {
+        let Some(left) = self.bytes_left else { return };
+        self.bytes_left = left.checked_sub(part.payload.len()).filter(|left| *left > 0);
+        self.done.push(part);
+    }
+
     /// Records that were compacted away stand as empty ones.
     fn fill_to(&mut self, place: u32) {
         while self.first + (self.index.key_hash.len() as u32) < place {
@@ -110,17 +133,17 @@ impl Parts<'_> {
     /// A part without a payload is one record that is too large for a native batch: it goes with the batch as it is stored.
     fn end_part(&mut self) {
         let mut index = std::mem::take(&mut self.index);
-        let payload = std::mem::take(&mut self.payload);
         let (first, count) = (self.first, index.key_hash.len() as u32);
         self.first += count;
+        if count == 0 || self.stored.base_offset.advance(self.first.into()) <= self.from {
+            return self.payload.clear();
+        }
+        let payload = std::mem::take(&mut self.payload);
         let places = first as usize..self.first as usize;
         let kept = self.kept.as_ref().map(|kept| &kept[places.clone()]);
         let base_offset = self.stored.base_offset.advance(first.into());
-        if count == 0 {
-            return;
-        }
         if kept.is_some_and(|kept| !kept.contains(&true)) {
-            return self.done.push(StoredBatch::gap(base_offset, count));
+            return self.keep(StoredBatch::gap(base_offset, count));
         }
         let (format, payload) = match payload.is_empty() {
             true => (self.stored.header.format(), self.stored.payload.clone()),
@@ -142,7 +165,7 @@ impl Parts<'_> {
             kept_runs: kept.map(kept_runs::encode).unwrap_or_default(),
             ..EntryHeader::default()
         };
-        self.done.push(StoredBatch { base_offset, header, payload });
+        self.keep(StoredBatch { base_offset, header, payload });
     }
 }
 
