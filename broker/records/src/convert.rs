@@ -37,10 +37,12 @@ fn convert<W: Writer>(
         Ok(_) => Err(damaged("it has more offsets than its entry")),
         Err(why) => Err(why),
     };
-    // It may hold many times what a reader takes at once, so it is never in memory as a whole.
+    // It may hold many times what a reader takes at once, so it is read one record at a time.
     if let Some(batch) = stored.compressed_kafka() {
         let mut writer = new_writer(stored.payload.len());
-        batch.for_each_record(|record| write(&mut writer, Ok(record)))?;
+        let visit =
+            |record: Record<'_>| write(&mut writer, Ok(record)).map_err(kafka::Unfit::invalid);
+        batch.for_each_record(kafka::INFLATED_BYTES_MAX, visit).map_err(damaged)?;
         return Ok(writer.finish());
     }
     let mut records = stored.records()?.for_format(format);

@@ -64,16 +64,16 @@ pub(super) async fn check(rules: RuleCheck, payload: &Bytes) -> Result<Checked, 
     Ok(Checked { rules, traceparent, contested_schema_id })
 }
 
-/// The inflated records are freed when this returns: no budget counts them.
+/// What was inflated is freed when this returns: no budget counts it.
 fn inspect(mut rules: RuleCheck, payload: &Bytes, bytes_max: usize) -> Result<Inspected, Unfit> {
     let mut trace: Option<TraceContext> = None;
     let mut contested_schema_id = None;
-    let records = Batch::inspect_within(payload, bytes_max, |record| {
+    let inflated_bytes = Batch::inspect_within(payload, bytes_max, |record| {
         rules.see(record);
         trace = trace.or_else(|| sampled_trace(record));
         contested_schema_id = contested_schema_id.max(SegmentProducer::contested_schema_id(record));
     })?;
-    Ok(Inspected { inflated_bytes: records.bytes(), rules, trace, contested_schema_id })
+    Ok(Inspected { inflated_bytes, rules, trace, contested_schema_id })
 }
 
 fn sampled_trace(record: &Record<'_>) -> Option<TraceContext> {

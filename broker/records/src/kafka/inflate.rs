@@ -48,14 +48,21 @@ pub(super) fn measure(codec: u16, packed: &[u8], max: usize) -> usize {
     bytes.min(max)
 }
 
-/// The decompressed bytes, without a bound. Snappy has no decoder for a stream, and is decompressed as a whole.
-pub(super) fn decoder(codec: u16, packed: Bytes) -> Result<Box<dyn Read>, Damaged> {
-    Ok(match codec {
+/// The decompressed bytes. Snappy has no decoder for a stream and is decompressed as a whole: none if that gives more than `max`.
+pub(super) fn decoder(
+    codec: u16,
+    packed: Bytes,
+    max: usize,
+) -> Result<Option<Box<dyn Read>>, Damaged> {
+    Ok(Some(match codec {
         1 => Box::new(flate2::bufread::MultiGzDecoder::new(packed.reader())),
         3 => Box::new(lz4_flex::frame::FrameDecoder::new(packed.reader())),
         4 => Box::new(zstd_decoder(packed.reader()).map_err(damaged)?),
-        _ => Box::new(inflate(codec, packed)?.ok_or_else(too_large)?.reader()),
-    })
+        _ => match inflate_within(codec, packed, max)? {
+            Some(plain) => Box::new(plain.reader()),
+            None => return Ok(None),
+        },
+    }))
 }
 
 fn zstd_decoder(packed: impl BufRead) -> io::Result<impl Read> {

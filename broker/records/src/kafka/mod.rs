@@ -42,6 +42,8 @@ use crate::StoredBatch;
 pub use crate::{Record, convert::as_kafka};
 use crate::{damaged, native};
 
+/// A batch that may inflate to more is checked one record at a time.
+const INFLATED_WHOLE_BYTES_MAX: usize = 1 << 20;
 const MAGIC: u8 = 2;
 /// Byte positions of the fields.
 const LENGTH_AT: usize = 8;
@@ -90,6 +92,12 @@ pub enum Unfit {
     Invalid(String),
 }
 
+impl Unfit {
+    pub(crate) fn invalid(why: Damaged) -> Self {
+        Self::Invalid(why.0)
+    }
+}
+
 /// A batch whose head is there.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a>(&'a Bytes);
@@ -106,15 +114,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Checks what a producer sent for one partition, and shows `each` every record. Readers of both protocols can read a batch that passes.
-    ///
-    /// # Errors
-    /// [`Unfit`].
-    pub fn inspect(bytes: &'a Bytes, each: impl FnMut(&Record<'_>)) -> Result<Records, Unfit> {
-        Self::inspect_within(bytes, INFLATED_BYTES_MAX, each)
-    }
-
-    /// As [`Self::inspect`], with a lower bound on the inflated size.
+    /// Checks what a producer sent for one partition, shows `each` every record, and returns their inflated size. Readers of both
+    /// protocols can read a batch that passes.
     ///
     /// # Errors
     /// [`Unfit`]; [`Unfit::InflatesTooFar`] beyond `bytes_max`.
@@ -122,24 +123,27 @@ impl<'a> Batch<'a> {
         bytes: &'a Bytes,
         bytes_max: usize,
         mut each: impl FnMut(&Record<'_>),
-    ) -> Result<Records, Unfit> {
-        let invalid = |why: Damaged| Unfit::Invalid(why.0);
-        let records =
-            Self::with_valid_head(bytes)?.inflate_if_bounded(bytes_max).map_err(invalid)?;
-        let records = records.ok_or(Unfit::InflatesTooFar)?;
-        for record in records.iter() {
-            let record = record.map_err(invalid)?;
-            if !native::fits_batch(&record) {
-                return Err(Unfit::RecordTooLarge(record.place));
+    ) -> Result<usize, Unfit> {
+        let batch = Self::with_valid_head(bytes)?;
+        let mut visit = |record: Record<'_>| match native::fits_batch(&record) {
+            true => {
+                each(&record);
+                Ok(())
             }
-            each(&record);
+            false => Err(Unfit::RecordTooLarge(record.place)),
+        };
+        if batch.codec() != 0 && bytes_max > INFLATED_WHOLE_BYTES_MAX {
+            return batch.for_each_record(bytes_max, visit);
         }
-        Ok(records)
+        let records = batch.inflate_if_bounded(bytes_max).map_err(Unfit::invalid)?;
+        let records = records.ok_or(Unfit::InflatesTooFar)?;
+        records.iter().try_for_each(|record| visit(record.map_err(Unfit::invalid)?))?;
+        Ok(records.bytes())
     }
 
     #[cfg(test)]
     pub(crate) fn checked(bytes: &'a Bytes) -> Result<Self, Unfit> {
-        Self::inspect(bytes, |_| ()).map(|_| Self(bytes))
+        Self::inspect_within(bytes, INFLATED_BYTES_MAX, |_| ()).map(|_| Self(bytes))
     }
 
     /// Exactly one batch, with the right checksum.

@@ -170,23 +170,24 @@ proptest! {
     fn records_read_one_at_a_time_are_those_of_the_whole_batch_or_fail_with_it(
         all in any_records(),
         change in option::of((any::<sample::Index>(), any::<u8>())),
+        packing in sample::select(PACKINGS),
         cut in 0..3usize,
     ) {
-        let plain = packed(&all, PLAIN);
-        let mut records = plain[RECORDS_AT..plain.len() - cut].to_vec();
+        let batch = packed(&all, packing);
+        let mut records = batch[RECORDS_AT..batch.len() - cut].to_vec();
         if let Some((at, byte)) = change {
             *at.get_mut(&mut records) = byte;
         }
-        let payload = with_records(&plain, 4, &zstd::bulk::compress(&records, 1).expect("memory"));
-        let batch = Batch::of(&payload).expect("its head is sound");
+        let payload = with_records(&batch, Batch(&batch).codec(), &records);
+        let batch = Batch(&payload);
         let facts = |record: Record<'_>| (record.place, record.time_ms, record.whole.to_vec());
-        let whole: Result<Vec<_>, _> = batch.inflate().expect("sound").iter().map(|it| it.map(facts)).collect();
+        let whole: Result<Vec<_>, _> = batch.inflate().and_then(|all| all.iter().map(|it| it.map(facts)).collect());
         let mut visited = Vec::new();
-        let result = batch.for_each_record(|record| {
+        let result = batch.for_each_record(INFLATED_BYTES_MAX, |record| {
             visited.push(facts(record));
             Ok(())
         });
-        prop_assert_eq!(result.ok().map(|()| visited), whole.ok());
+        prop_assert_eq!(result.ok().map(|_| visited), whole.ok());
     }
 
     #[test]
@@ -350,13 +351,14 @@ fn a_batch_of_20_mib_becomes_several_with_the_same_bounds_from_any_offset() {
 }
 
 #[test]
-fn a_read_of_a_compressed_batch_holds_only_the_part_that_it_returns() {
+fn a_large_compressed_batch_is_checked_and_read_without_being_in_memory_as_a_whole() {
     let one = |n: u8| Said { value: Some(vec![n; 1 << 20].into()), ..Said::default() };
     let all: Vec<_> = (0..50).map(one).collect();
     for compression in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let batch = entry(&all, Packing::Theirs(compression));
         let mut read = Vec::new();
         let allocated = allocation_counter::measure(|| {
+            assert!(Batch::checked(&batch.payload).is_ok());
             read = as_native(vec![batch], PayloadFormat::Native, BASE.advance(27), 1, || ()).0;
         });
         assert!(read.iter().flat_map(fetch).eq(numbered(&all).drain(25..30)));

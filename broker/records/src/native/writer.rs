@@ -16,6 +16,7 @@ use crate::{Record, StoredBatch, kept_runs, payload::Writer};
 
 /// Only a single record makes a larger native batch: the SDKs of 7e01a7a decode no more.
 const PART_BYTES_MAX: usize = 6 << 20;
+const SPARE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of messages in a native batch, and of headers per message that are distinguished by name.
 pub(crate) const RECORDS_MAX: usize = 65_536;
 const MAPPED_HEADERS_MAX: usize = 1_024;
@@ -63,8 +64,10 @@ impl Writer for Parts<'_> {
     }
 
     fn finish(mut self) -> Vec<StoredBatch> {
-        self.fill_to(self.stored.header.count);
-        self.end_part();
+        if self.bytes_left.is_some() {
+            self.fill_to(self.stored.header.count);
+            self.end_part();
+        }
         self.done
     }
 }
@@ -138,7 +141,11 @@ impl<'a> Parts<'a> {
         if count == 0 || self.stored.base_offset.advance(self.first.into()) <= self.from {
             return self.payload.clear();
         }
-        let payload = std::mem::take(&mut self.payload);
+        let mut payload = std::mem::take(&mut self.payload);
+        // A part is charged by its length, and its buffer may be that of a larger one that was not kept.
+        if payload.capacity() > payload.len() + SPARE_BYTES_MAX {
+            payload.shrink_to_fit();
+        }
         let places = first as usize..self.first as usize;
         let kept = self.kept.as_ref().map(|kept| &kept[places.clone()]);
         let base_offset = self.stored.base_offset.advance(first.into());

@@ -181,8 +181,7 @@ impl DispatcherTask {
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
         let (segment, marks) = (Arc::clone(&self.segment), self.marks.clone());
         let start = self.due_start;
-        let is_large_for_streams =
-            is_large(batch_bytes) && is_for_consumers && !self.members.is_empty();
+        let is_for_streams = is_for_consumers && !self.members.is_empty();
         let needed = (of == ReadPurpose::Replay)
             .then(|| self.dispatcher.backlog().needed(from, from.saturating_add(messages_max)));
         self.reads.push(Box::pin(async move {
@@ -229,6 +228,9 @@ impl DispatcherTask {
                     batches.into_iter().take_while(is_readable).map(counted).collect();
                 if all.first().is_some_and(is_usable) { all } else { Vec::new() }
             });
+            let has_large = |batch: &Queued| is_large(batch.stored.payload.len() as u64);
+            let is_large_for_streams =
+                is_for_streams && (is_large(batch_bytes) || result.iter().flatten().any(has_large));
             let work: usize = result.iter().flatten().map(|batch| marks.work(&batch.stored)).sum();
             let mark = move || {
                 result
