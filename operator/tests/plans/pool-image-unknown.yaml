@@ -12,4 +12,4 @@ expect:
   ready: "True"
   also: Reconciling
   reason: Rolling
-  applied: ['"args":["bookie","--tls-internal=require"]']
+  applied: ['"args":["bookie","--tls-internal=prefer"]']

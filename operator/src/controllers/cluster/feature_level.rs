@@ -78,9 +78,9 @@ pub(in crate::controllers) fn guarded(
     if level(status, facts) <= 1 {
         return workload;
     }
-    // The value that the process has anyway.
-    let prefers = spec.tls.as_ref().is_some_and(|tls| tls.internal == TlsMode::Prefer);
-    let flag = format!("{GUARD}={}", if prefers { "prefer" } else { "require" });
+    // The value must change nothing. A process without a certificate refuses `require`, and takes `prefer` for plain text.
+    let requires = spec.tls.as_ref().is_some_and(|tls| tls.internal == TlsMode::Require);
+    let flag = format!("{GUARD}={}", if requires { "require" } else { "prefer" });
     edited(&workload, |object| append(object, role, "args", json!(flag)))
 }
 
