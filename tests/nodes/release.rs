@@ -1,6 +1,9 @@
 //! The two releases that docs/operate/kubernetes.md installs, and the operations on them.
 
-use std::{path::Path, process::Command};
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use serde_json::Value;
 
@@ -70,9 +73,9 @@ pub(crate) fn upgrade(kubernetes: &Kubernetes, release: &str, chart: &str, value
     kubernetes.helm(&args);
 }
 
-/// Runs a command of the manual as printed.
+/// Runs a command of the manual as printed. Its notes on what it waits for are shown at once.
 pub(crate) fn shell(kubernetes: &Kubernetes, command: &str) -> String {
-    run(&mut kubernetes.command("bash", &["-euo", "pipefail", "-c", command]))
+    run(kubernetes.command("bash", &["-euo", "pipefail", "-c", command]).stderr(Stdio::inherit()))
 }
 
 pub(crate) fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {

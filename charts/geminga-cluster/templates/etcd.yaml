@@ -99,6 +99,8 @@ metadata:
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
+  {{- /* Leases run out while the name of a restarted etcd waits for its probes. */}}
+  publishNotReadyAddresses: true
   selector: {{- include "cluster.etcd.selector" . | nindent 4 }}
   ports:
     {{- range $ports }}

@@ -14,6 +14,7 @@ metadata:
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: geminga-cluster
     app.kubernetes.io/instance: demo
