@@ -139,8 +139,8 @@ brokerAutoscaler:
 # Pools of bookies by name, each with fields of BookiePool's spec that override the preset: replicas, zone, storage, resources,
 # config, podTemplate, nodeSelector. The pool NAME becomes RELEASE-NAME.
 pools:
-  # One pool is enough; one for each zone lets copies be spread over zones. `enabled: false` leaves a pool out. Removing
-  # a pool from the values removes its bookies from the cluster: scale it to 0 first, which drains it.
+  # One pool is enough; one for each zone lets copies be spread over zones. `enabled: false` leaves a pool out. A pool
+  # that is removed from the values is drained (docs/operate/kubernetes-maintenance.md).
   main: {}
 
 # Three or more values of the node label topology.kubernetes.io/zone (docs/operate/kubernetes-zones.md). Each zone gets a pool of
