@@ -6,7 +6,6 @@ import sys
 import threading
 import time
 import uuid
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 import grpc
@@ -18,9 +17,6 @@ TOPIC = "public/default/orders"
 SUBSCRIPTION = "billing"
 TOKEN = os.environ.get("GEMINGA_TOKEN")
 PASSING = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED}
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 
 def send(stub: MessagesStub) -> None:
@@ -58,7 +54,7 @@ def handle(message: Message) -> None:
     print(f"billed {message.key.decode()} {int(message.value)}", flush=True)
 
 
-def call(method: "grpc.UnaryUnaryMultiCallable[Request, Response]", request: Request) -> Response:
+def call[Request, Response](method: grpc.UnaryUnaryMultiCallable[Request, Response], request: Request) -> Response:
     """Gives the call a deadline and the token, and repeats it while the server is away or busy."""
     metadata = (("authorization", f"Bearer {TOKEN}"),) if TOKEN else ()
     while True:

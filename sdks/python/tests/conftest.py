@@ -31,7 +31,7 @@ def executable() -> str:
 class Server:
     address: str
     health: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
 
     def freeze(self) -> None:
         """Returns when the server has stopped: it may still answer just after the signal."""

@@ -84,7 +84,7 @@ def test_a_chain_stores_each_batch_once_in_order_and_tells_the_truth_about_the_r
         assert (batch.hi in log) == is_stored or (batch.uncertain and not is_stored)
 
 
-def offsets(ranges: "list[OffsetRange]") -> list[int]:
+def offsets(ranges: list[OffsetRange]) -> list[int]:
     return [offset for run in ranges for offset in range(run.first, run.last + 1)]
 
 

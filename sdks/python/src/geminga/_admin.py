@@ -1,7 +1,7 @@
 """Tenants, namespaces, topics, subscriptions and policies. Answers are the messages of `geminga.admin.v1`."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import Literal, Unpack
 
 from google.protobuf.message import Message as Proto
 
@@ -15,24 +15,12 @@ from .admin.v1 import admin_pb2 as wire
 from .reasons import InvalidRequest
 from .v1.common_pb2 import PARTITIONER_KAFKA, PARTITIONER_PULSAR, PARTITIONER_UNSPECIFIED, Policies
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-R = TypeVar("R", bound=Proto)
 _Listing = (
     wire.ListTenantsRequest
     | wire.ListNamespacesRequest
     | wire.ListTopicsRequest
     | wire.ListSubscriptionsRequest
     | wire.CheckPoliciesRequest
-)
-Page = TypeVar(
-    "Page",
-    wire.ListTenantsResponse,
-    wire.ListNamespacesResponse,
-    wire.ListTopicsResponse,
-    wire.ListSubscriptionsResponse,
-    wire.CheckPoliciesResponse,
 )
 
 _PAGE_ITEMS, _PAGES_MAX = 500, 2_000
@@ -45,7 +33,7 @@ class Admin:
     def __init__(self, session: Session, client: object) -> None:
         self._session, self._client = session, client
 
-    async def _call(self, request: Proto, reply: type[R]) -> R:
+    async def _call[R: Proto](self, request: Proto, reply: type[R]) -> R:
         method = type(request).__name__.removesuffix("Request")
         return await self._session.call(f"/geminga.admin.v1.Admin/{method}", request, reply)
 
@@ -57,7 +45,15 @@ class Admin:
             raise error
         return subscription
 
-    async def _pages(self, request: _Listing, reply: type[Page]) -> list[Page]:
+    async def _pages[
+        Page: (
+            wire.ListTenantsResponse,
+            wire.ListNamespacesResponse,
+            wire.ListTopicsResponse,
+            wire.ListSubscriptionsResponse,
+            wire.CheckPoliciesResponse,
+        )
+    ](self, request: _Listing, reply: type[Page]) -> list[Page]:
         pages: list[Page] = []
         if not isinstance(request, wire.CheckPoliciesRequest):
             request.page_size = _PAGE_ITEMS
@@ -185,7 +181,7 @@ class Admin:
         settings: Settings | None = None,
         *,
         queue: QueueSettings | None = None,
-        **changes: "Unpack[Changes]",
+        **changes: Unpack[Changes],
     ) -> wire.Subscription:
         """Changes the named fields, as in `attempts_max=5, ttl=60`, and keeps all others.
 

@@ -1,7 +1,5 @@
 """Gathers the messages of one segment into batches. No I/O: the caller passes the time."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """Fetches the half messages that are due, asks the application about each, and carries out its answer."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import inspect

@@ -1,7 +1,5 @@
 """The asyncio client."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Generator, Iterable, Sequence
 from types import TracebackType

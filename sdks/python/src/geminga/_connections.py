@@ -1,12 +1,10 @@
 """The channels of one client, and single calls over them. All on the SDK's thread."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from time import monotonic
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -36,7 +34,6 @@ from .v1.half_pb2 import PrepareHalfRequest
 from .v1.messages_pb2 import SendRequest
 from .v1.schemas_pb2 import FindSchemaRequest, GetSchemaVersionRequest, RegisterSchemaRequest, SchemaVersion
 
-R = TypeVar("R", bound=Proto)
 _VersionRequest = RegisterSchemaRequest | FindSchemaRequest | GetSchemaVersionRequest
 
 _STREAMS_MAX = 100  # proxies often allow few more
@@ -366,7 +363,7 @@ class Connections:
             task.cancel()
         return Interrupted("the process forked") if task.cancelled() else task.result()
 
-    async def call(
+    async def call[R: Proto](
         self,
         method: str,
         request: Proto,

@@ -1,7 +1,5 @@
 """The consume streams of one segment: credit for what was handed out, deliveries, settles, leases, and claims."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import deque

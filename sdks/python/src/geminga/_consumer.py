@@ -1,10 +1,7 @@
 """The asyncio consumers and readers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from ._gathering import BatchLimits, awaited, batch, one
 from ._inbox import Ended, Inbox
@@ -14,12 +11,10 @@ from ._pending import Outcome
 from ._pool import Pool
 from ._session import Part, Session
 
-M = TypeVar("M", bound=Message)
-
 _TURN = 256  # messages handed out before other tasks get the loop
 
 
-class Source(Part, Generic[M]):
+class Source[M: Message](Part):
     _kind: type[M]
 
     def __init__(self, session: Session, inbox: Inbox, client: object, topic: str) -> None:

@@ -1,7 +1,5 @@
 """Errors that say what the caller may do next."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """The wait for unconfirmed sends and settles when a program exits without `close`."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections import Counter
@@ -25,7 +23,7 @@ class Unconfirmed(NamedTuple):
 def wait_or_report(unconfirmed: Iterable[Unconfirmed]) -> None:
     """Failed and unanswered requests are reported on standard error, since logging may have shut down."""
     awaited = list(unconfirmed)
-    interrupted = isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
+    interrupted = isinstance(getattr(sys, "last_exc", None), KeyboardInterrupt)
     deadline = monotonic() + (_WAIT_AFTER_CTRL_C if interrupted else _WAIT_MAX)
     with contextlib.suppress(KeyboardInterrupt):
         for one in awaited:

@@ -7,8 +7,6 @@ header   0, id or 1, GUID (16 bytes), then [message indexes]; the key or value i
 Only Protobuf has message indexes: their count, then each, as zigzag varints. A single 0 stands for the first message.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 

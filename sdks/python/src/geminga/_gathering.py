@@ -1,22 +1,16 @@
 """Waits for one message or gathers a batch, for the asyncio and the blocking API."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import closing
 from math import inf
 from time import monotonic
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ._demand import Waiter
 from ._inbox import Inbox
 from ._message import Held, Message
 from ._names import positive, seconds
 from ._pending import Outcome
-
-T = TypeVar("T")
-M = TypeVar("M", bound=Message)
-H = TypeVar("H", bound=Held)
 
 
 class Wait(NamedTuple):
@@ -37,7 +31,7 @@ class BatchLimits(NamedTuple):
         return BatchLimits(positive("messages_max", messages_max), seconds("wait", wait))
 
 
-def one(inbox: Inbox, kind: type[M], timeout: float | None) -> Generator[Wait, None, M]:
+def one[M: Message](inbox: Inbox, kind: type[M], timeout: float | None) -> Generator[Wait, None, M]:
     waiter, deadline = Waiter(1), inf if timeout is None else monotonic() + timeout
     try:
         inbox.add_waiter(waiter)
@@ -50,7 +44,9 @@ def one(inbox: Inbox, kind: type[M], timeout: float | None) -> Generator[Wait, N
         inbox.remove_waiter(waiter, has_missed=bool(waiter.places))
 
 
-def batch(inbox: Inbox, kind: type[H], limits: BatchLimits, timeout: float | None) -> Generator[Wait, None, list[H]]:
+def batch[H: Held](
+    inbox: Inbox, kind: type[H], limits: BatchLimits, timeout: float | None
+) -> Generator[Wait, None, list[H]]:
     """At least one message. If it ends otherwise, those that it has gathered are given back."""
     deadline = inf if timeout is None else monotonic() + seconds("timeout", timeout)
     inbox.choose_source("batches")
@@ -71,9 +67,9 @@ def batch(inbox: Inbox, kind: type[H], limits: BatchLimits, timeout: float | Non
             return messages
 
 
-def _fill(
+def _fill[H: Held](
     inbox: Inbox, kind: type[H], waiter: Waiter, messages: list[H], limits: BatchLimits, until: float
-) -> Generator[Wait, None, None]:
+) -> Generator[Wait]:
     while len(messages) < limits.messages_max:
         taken = inbox.take(kind, waiter)
         if isinstance(taken, Outcome):
@@ -95,7 +91,7 @@ def _fill(
             return
 
 
-async def awaited(steps: Generator[Wait, None, T]) -> T:
+async def awaited[T](steps: Generator[Wait, None, T]) -> T:
     with closing(steps):
         while True:
             try:
@@ -106,7 +102,7 @@ async def awaited(steps: Generator[Wait, None, T]) -> T:
             await step.event.wait(step.timeout)
 
 
-def blocked(steps: Generator[Wait, None, T]) -> T:
+def blocked[T](steps: Generator[Wait, None, T]) -> T:
     with closing(steps):
         while True:
             try:

@@ -1,7 +1,5 @@
 """Transactional messages. A half message is stored, and enters its topic only when it is committed."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ._checker import Checker

@@ -1,9 +1,5 @@
 """The calls about a topic's half messages, on the SDK's thread. Any broker answers them."""
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from google.protobuf.message import Message as Proto
 
 from ._errors import GemingaError, Indeterminate, Retry
@@ -14,8 +10,6 @@ from ._status import UnknownCall
 from .reasons import InvalidRequest
 from .v1 import half_pb2 as wire
 from .v1.messages_pb2 import Message
-
-R = TypeVar("R", bound=Proto)
 
 _ATTEMPT_MAX = 10.0  # then a call is repeated, since its broker may be waiting for a frozen one
 
@@ -40,7 +34,7 @@ class HalfCalls:
         """Waits for messages that are due for a check."""
         return list((await self._call("Check", request, wire.CheckHalfResponse, request.wait_ms / 1000)).messages)
 
-    async def _decide(
+    async def _decide[R: Proto](
         self, method: str, request: wire.CommitHalfRequest | wire.RollbackHalfRequest, reply: type[R]
     ) -> R:
         try:
@@ -53,7 +47,7 @@ class HalfCalls:
                 f"repeat it, or leave it to a checker: {error}"
             ) from None
 
-    async def _call(self, method: str, request: Proto, reply: type[R], wait: float = 0) -> R:
+    async def _call[R: Proto](self, method: str, request: Proto, reply: type[R], wait: float = 0) -> R:
         method, timeout = f"/geminga.v1.HalfMessages/{method}", self._session.open_timeout + wait
         try:
             return await self._session.connections.call(

@@ -4,8 +4,6 @@ A forced promotion can lose them, so a client registers them again, with their i
 (SB8). Only a paired cluster names a term. If the cluster lacks one and refuses it, the messages that name it fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from time import monotonic

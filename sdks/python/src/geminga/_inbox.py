@@ -4,9 +4,6 @@ They come from one `Work` stream, or are prefetched by a `Consume` stream for ea
 window or segments opens `Work`, and asks for no job until its first call shows which of the two suits it.
 """
 
-from __future__ import annotations
-
-import asyncio
 import copy
 import logging
 import threading
@@ -15,7 +12,7 @@ from collections.abc import Container, Sequence
 from dataclasses import replace
 from math import inf
 from time import monotonic
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ._connections import Connections
 from ._consume_line import Arrival, ConsumeLine, Consuming
@@ -38,12 +35,9 @@ from .reasons import InvalidRequest, SegmentNotFound, SubscriptionNotFound
 from .v1.common_pb2 import SUBSCRIPTION_TYPE_SHARED, SubscriptionSettings
 from .v1.subscriber_pb2 import SUBSCRIPTION_START_EARLIEST, Delivery
 
-M = TypeVar("M", bound=Message)
-H = TypeVar("H", bound=Held)
-
 _CLOSE_TIMEOUT = 30.0
 _GIVE_BACK = Ask("give_back")
-_NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError, asyncio.TimeoutError)  # `receive` and settles raise these
+_NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError)  # `receive` and settles raise these
 
 
 class Ended(Closed):
@@ -295,7 +289,7 @@ class Inbox:
             worker.demand.remove(waiter, has_missed, monotonic())
 
     @locking
-    def take(
+    def take[M: Message](
         self, kind: type[M], waiter: Waiter | None = None, busy: Container[object] = (), keep: float | None = None
     ) -> M | Outcome:
         """The next message of a segment that is not `busy`, or what to wait for before asking again. From any thread.
@@ -336,7 +330,7 @@ class Inbox:
                 return line
         return None
 
-    def _hand_out(self, arrival: Arrival, kind: type[M], keep: float | None) -> M | Outcome | None:
+    def _hand_out[M: Message](self, arrival: Arrival, kind: type[M], keep: float | None) -> M | Outcome | None:
         at = arrival.at
         offset, hold = arrival.offsets[at], None if arrival.holds is None else arrival.holds[at]
         message = None
@@ -389,7 +383,7 @@ class Inbox:
             line.request(hold, reject_damaged(damage), inf)
 
     @locking
-    def still_valid(self, batch: list[H]) -> list[H]:
+    def still_valid[H: Held](self, batch: list[H]) -> list[H]:
         """Ends the gathering of a batch. A revoked or expired message goes back with the later ones of its segment."""
         with self.lock:
             now, valid = monotonic(), []

@@ -1,7 +1,5 @@
 """Keeps a `Hold` call open, without which the server aborts a held transaction. On the SDK's thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from ._connections import Connections

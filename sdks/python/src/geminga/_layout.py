@@ -1,7 +1,5 @@
 """The layout of a topic: read once before anything is routed, then kept current."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable

@@ -1,14 +1,11 @@
 """Stream handling shared by producers and consumers: connect to a segment's owner, keep alive, reconnect."""
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import logging
 import threading
 from math import inf
 from time import monotonic
-from typing import Generic, TypeVar
 
 from google.protobuf.message import Message as Proto
 
@@ -28,15 +25,13 @@ from .v1.publisher_pb2 import PublishReply
 from .v1.subscriber_pb2 import ConsumeReply
 from .v1.workers_pb2 import WorkReply
 
-R = TypeVar("R", PublishReply, ConsumeReply, WorkReply)
-
 FEATURE_LEVEL = 16
 _OPEN_TIMEOUT = 20.0  # the server may have to load the segment first
 _GOOD_AFTER = 10.0
 _END_TIMEOUT = 1.0
 
 
-class Line(abc.ABC, Generic[R]):
+class Line[R: (PublishReply, ConsumeReply, WorkReply)](abc.ABC):
     """Runs on the SDK's thread, under the lock that it shares with the application's side."""
 
     method: str

@@ -1,11 +1,9 @@
 """Messages as the application gets them."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from traceback import format_exception_only
 from types import TracebackType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, Self
 
 from google.protobuf.message import DecodeError
 
@@ -24,7 +22,6 @@ from .reasons import InvalidRequest
 from .v1.common_pb2 import Record
 from .v1.subscriber_pb2 import Delivery
 
-S = TypeVar("S", bound="Held")
 REASON_BYTES_MAX = 256
 _parse = Record.FromString
 
@@ -245,7 +242,7 @@ class Received(Held):
         """Replies to a request. Returns False if nobody waits for it any more. It does not settle the message."""
         return await runtime.run(self._reply(value, key, headers))
 
-    async def __aenter__(self: S) -> S:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(

@@ -23,7 +23,7 @@ def _path(text: str, home: str, kinds: tuple[str, ...]) -> str:
     parts = (text if "/" in text else f"{home}/{text}").split("/")
     if len(parts) != len(kinds):
         raise InvalidName(f"{text[:80]!r} is not of the form {'/'.join(kinds)}")
-    return "/".join(map(name, kinds, parts))
+    return "/".join(map(name, kinds, parts, strict=True))
 
 
 def topic_name(text: str) -> str:

@@ -1,7 +1,5 @@
 """A producer's messages between the application and its segments: routing, the memory budget, flush and close."""
 
-from __future__ import annotations
-
 import copy
 import secrets
 import threading

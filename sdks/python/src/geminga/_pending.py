@@ -1,7 +1,5 @@
 """Pending results, which any thread and any event loop can wait for."""
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import contextlib
@@ -14,7 +12,6 @@ from types import CodeType, FrameType
 from typing import Any, Generic, TypeVar
 
 T_co = TypeVar("T_co", covariant=True)
-F = TypeVar("F", bound=Callable[..., Any])
 
 THREAD_NAME = "geminga-streams"
 
@@ -33,7 +30,7 @@ if hasattr(os, "register_at_fork"):
 _locking: set[CodeType] = set()
 
 
-def locking(function: F) -> F:
+def locking[F: Callable[..., Any]](function: F) -> F:
     """Marks what takes a lock in the application's thread, where a signal handler may run at any point."""
     _locking.add(function.__code__)
     return function
@@ -134,7 +131,7 @@ class Outcome:
         return self.finished
 
 
-class Pending(abc.ABC, Generic[T_co]):
+class Pending(abc.ABC, Generic[T_co]):  # noqa: UP046 - the released interface names this base and its variance
     """The answer to something that is on its way: `await` it, or call `result()`.
 
     The request does not depend on it. To drop it, or to cancel the wait, gives up the answer and nothing else.

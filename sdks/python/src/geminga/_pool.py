@@ -1,16 +1,13 @@
 """The handler pool behind `Consumer.run`: which message may be handled next, and the tasks or threads that do it."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
-import sys
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import nullcontext, suppress
 from time import monotonic
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from . import _trace
 from ._consume_line import ConsumeLine
@@ -26,8 +23,6 @@ from ._pending import Outcome, locking
 from ._suspects import isolation
 from ._watchdog import Call, Watchdog
 from ._work_line import WorkLine
-
-H = TypeVar("H", bound=Held)
 
 _PARKED_PER_WORKER = 64  # may wait for their key: this far the pool looks ahead for keys that are free
 _CONCURRENCY_DEFAULT = 16
@@ -66,12 +61,12 @@ class _Cancellation:
 
     def undo(self) -> None:
         """Otherwise `asyncio.timeout` and task groups would believe that the next handler is being cancelled."""
-        if self._is_requested and sys.version_info >= (3, 11):
+        if self._is_requested:
             self._task.uncancel()
         self._is_requested = False
 
 
-class Pool(Generic[H]):
+class Pool[H: Held]:
     """The state that the workers of one run share. The run ends when the inbox is stopped."""
 
     def __init__(
@@ -93,7 +88,7 @@ class Pool(Generic[H]):
             inbox.check_concurrency(concurrency)
         self._watchdog = Watchdog(inbox, concurrency, self._stop_timeout, self._fail)
 
-    def _steps(self) -> Generator[H | list[H] | Wait, None, None]:
+    def _steps(self) -> Generator[H | list[H] | Wait]:
         """The life of one worker: messages to handle, and events to wait for."""
         try:
             if self._batches is not None:

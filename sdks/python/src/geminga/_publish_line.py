@@ -1,7 +1,5 @@
 """The publish streams of one segment: batches within the credit, receipts, and resending after a reconnect."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

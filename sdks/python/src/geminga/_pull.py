@@ -1,10 +1,7 @@
 """Messages without a stream: those that were pulled or peeked at."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
-from typing import TypeVar
 
 from ._errors import Damaged, GemingaError, NotHeld
 from ._holds import RANGES_MAX, Hold, runs
@@ -16,9 +13,6 @@ from ._session import Session
 from ._settles import Ask, Request
 from .reasons import InvalidHandle
 from .v1 import subscriber_pb2 as wire
-
-M = TypeVar("M", bound=Message)
-H = TypeVar("H", bound=Held)
 
 
 @dataclass(frozen=True)
@@ -36,7 +30,7 @@ class Peeked:
     """The first offset of the oldest open transaction, else `next_offset`. Nothing from there on is returned."""
 
 
-def _decode(origin: Origin, delivery: wire.Delivery, kind: type[M]) -> tuple[list[M], dict[int, Damaged]]:
+def _decode[M: Message](origin: Origin, delivery: wire.Delivery, kind: type[M]) -> tuple[list[M], dict[int, Damaged]]:
     offsets = offsets_of(delivery)
     try:
         records = split(delivery)
@@ -69,7 +63,7 @@ class Pulled:
         self.subscription = request.subscription
         self._place = wire.SettleRequest(topic=request.topic, segment=answer.segment, subscription=request.subscription)
 
-    def messages(self, answer: wire.PullResponse, kind: type[H]) -> list[H]:
+    def messages[H: Held](self, answer: wire.PullResponse, kind: type[H]) -> list[H]:
         found = []
         for delivery in answer.deliveries:
             messages, damaged = _decode(Origin(self._place.topic, answer.segment, delivery, self), delivery, kind)

@@ -1,7 +1,5 @@
 """Request/reply. A request is one call, for which the broker opens an inbox. A reply is a message to its address."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import KW_ONLY, dataclass

@@ -6,8 +6,6 @@ grpc.aio does not survive a fork while it has a channel: the child inherits a po
 So every channel is closed before a fork, which shuts gRPC down, and streams resume afterwards as after any break.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
@@ -20,14 +18,13 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._errors import Closed, Forked, Unsupported
 from ._exit import Unconfirmed, wait_or_report
 from ._grpc_threads import has_ended, poller_lives
 from ._pending import THREAD_NAME, Outcome, Pending, interrupts_a_lock, refuse_deadlock
 
-T = TypeVar("T")
 log = logging.getLogger("geminga")
 
 _DRAIN_MAX = 0.5  # for answers in flight before a fork
@@ -71,7 +68,7 @@ def refuse_green_threads() -> None:
     )
 
 
-class Job(Outcome, Pending[T]):
+class Job[T](Outcome, Pending[T]):
     """A coroutine on the thread."""
 
     __slots__ = ("value", "task")
@@ -145,14 +142,14 @@ class Runtime:
         if log.isEnabledFor(level):
             self.soon(lambda: log.log(level, words, *facts))
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """On the thread; a loop alone does not keep its tasks."""
         task = self.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> Job[T]:
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> Job[T]:
         """From any thread."""
         job: Job[T] = Job()
 
@@ -170,13 +167,13 @@ class Runtime:
         self._jobs.add(job)
         try:
             self.soon(start)
-        except (Forked, Unsupported):
+        except Forked, Unsupported:
             self._jobs.discard(job)
             work.close()
             raise
         return job
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """From any loop; cancellation reaches the work."""
         job = self.submit(work)
         try:
@@ -184,7 +181,7 @@ class Runtime:
         finally:
             self._abandon(job)
 
-    def block(self, work: Coroutine[Any, Any, T]) -> T:
+    def block[T](self, work: Coroutine[Any, Any, T]) -> T:
         """From any other thread; Ctrl-C reaches the work."""
         try:
             refuse_deadlock()
@@ -204,7 +201,7 @@ class Runtime:
         else:
             self.block(closing)
 
-    def _abandon(self, job: Job[T]) -> None:
+    def _abandon[T](self, job: Job[T]) -> None:
         if not job.finished:
             self.soon(lambda: job.task.cancel())
 

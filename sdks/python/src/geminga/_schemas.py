@@ -1,10 +1,8 @@
 """The schema registry. The application encodes and decodes; the SDK adds and removes the schema's id."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from google.protobuf.message import Message as Proto
 
@@ -15,8 +13,6 @@ from ._session import Session
 from ._settings import choice
 from .v1 import schemas_pb2 as wire
 from .v1.common_pb2 import Header, Record
-
-R = TypeVar("R", bound=Proto)
 
 _TYPES = {"avro": wire.SCHEMA_TYPE_AVRO, "protobuf": wire.SCHEMA_TYPE_PROTOBUF, "json": wire.SCHEMA_TYPE_JSON}
 _CACHED_MAX = 1_000
@@ -53,7 +49,7 @@ class Schemas:
         self._session, self._namespace, self._client = session, namespace, client
         self._cache: dict[int | str, wire.RegisteredSchema] = {}
 
-    async def _call(self, method: str, request: Proto, reply: type[R]) -> R:
+    async def _call[R: Proto](self, method: str, request: Proto, reply: type[R]) -> R:
         return await self._session.call(f"/geminga.v1.Schemas/{method}", request, reply)
 
     async def writer(self, subject: str, schema: Schema, *, message: Sequence[int] | None = None) -> SchemaWriter:

@@ -1,11 +1,9 @@
 """State shared by a client and everything that it opens, and their opening and closing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Generator
 from types import TracebackType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, Self
 
 from google.protobuf.message import Message as Proto
 
@@ -15,9 +13,6 @@ from ._exit import Unconfirmed
 from ._outbox import Outbox
 from ._runtime import Job, runtime
 from ._unobserved import Unobserved
-
-R = TypeVar("R", bound=Proto)
-P = TypeVar("P", bound="Part")
 
 _HURRY = 2.0  # for closing, when the block is left by Ctrl-C or cancellation
 
@@ -77,7 +72,7 @@ class Session:
         if self.closed:
             raise Closed("the client is closed")
 
-    async def call(self, method: str, request: Proto, reply: type[R], wait: float = 0) -> R:
+    async def call[R: Proto](self, method: str, request: Proto, reply: type[R], wait: float = 0) -> R:
         """From any loop."""
         self.check()
         return await runtime.run(self.connections.call(method, request, reply, self.open_timeout + wait))
@@ -121,7 +116,7 @@ class Part:
         self._session, self._core, self._client = session, core, client  # the client lives as long as its parts
         self._opening: Job[None] | None = None
 
-    async def _open(self: P) -> P:
+    async def _open(self) -> Self:
         if self._opening is None:
             session, core = self._session, self._core
             self._opening = runtime.submit(session.open(core))
@@ -136,10 +131,10 @@ class Part:
             raise
         return self
 
-    def __await__(self: P) -> Generator[Any, None, P]:
+    def __await__(self) -> Generator[Any, None, Self]:
         return self._open().__await__()
 
-    async def __aenter__(self: P) -> P:
+    async def __aenter__(self) -> Self:
         return await self._open()
 
     async def __aexit__(

@@ -2,15 +2,13 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ._names import millis, topic_name, unsigned
 from ._queues import checked_priority, long_millis
 from .reasons import InvalidRequest
 from .v1 import common_pb2 as common
 from .v1 import subscriber_pb2 as wire
-
-T = TypeVar("T")
 
 Start = Literal["earliest", "latest"]
 SubscriptionType = Literal["exclusive", "failover", "shared", "key_shared", "key-shared"]
@@ -27,7 +25,7 @@ _EXPIRED = {"drop": common.EXPIRED_ACTION_UNSPECIFIED, "dead_letter": common.EXP
 _OVERFLOW = {"drop_oldest": common.OVERFLOW_UNSPECIFIED, "reject": common.OVERFLOW_REJECT}
 
 
-def choice(what: str, word: str, words: Mapping[str, T]) -> T:
+def choice[T](what: str, word: str, words: Mapping[str, T]) -> T:
     if word not in words:
         raise InvalidRequest(f"{what} is {word!r}: expected one of {', '.join(words)}")
     return words[word]

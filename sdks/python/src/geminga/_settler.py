@@ -1,7 +1,5 @@
 """The unsettled messages of one segment, whichever kind of stream has delivered them."""
 
-from __future__ import annotations
-
 import abc
 import logging
 import threading

@@ -13,8 +13,6 @@ was settled by somebody else.
 Accepts are sent as unawaited, so that the server may hold their record for a second, until a caller waits for one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count, groupby
 from math import inf

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from opentelemetry import context, trace
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
@@ -13,7 +13,6 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 if TYPE_CHECKING:
     from ._message import Held
 
-H = TypeVar("H", bound="Held")
 
 _PROPAGATORS = {"traceparent": TraceContextTextMapPropagator(), "baggage": W3CBaggagePropagator()}
 _LINKS_MAX = 128  # OpenTelemetry's default limit
@@ -43,7 +42,7 @@ class Spans:
         self._tracer = trace.get_tracer("geminga")
         self._records = not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
 
-    def around(self, job: H | list[H]) -> AbstractContextManager[None] | None:
+    def around[H: Held](self, job: H | list[H]) -> AbstractContextManager[None] | None:
         """None if there is nothing to record or to pass on."""
         if isinstance(job, list):
             return self._span(job)

@@ -1,13 +1,11 @@
 """One gRPC stream: frames go into a queue, replies come by callback. On the SDK's thread."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -21,8 +19,6 @@ from ._runtime import log, runtime
 from ._status import error_of
 from .reasons import Internal
 from .v1.publisher_pb2 import PublishFrame
-
-R = TypeVar("R", bound=Proto)
 
 _FRAMES_MAX = 16
 _TAKEN_WITHIN = 5.0
@@ -38,7 +34,7 @@ class Owner(NamedTuple):
     """The cluster that must answer there. Empty if the cluster is too old to say."""
 
 
-class Stream(Generic[R]):
+class Stream[R: Proto]:
     """`on_end` comes once, with None for an orderly end. Nothing comes after `cancel`."""
 
     def __init__(

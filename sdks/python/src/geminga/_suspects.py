@@ -6,8 +6,6 @@ and no consumer of the process hands out another until it is settled. Both waits
 names, because the application may be collecting a batch.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from time import monotonic

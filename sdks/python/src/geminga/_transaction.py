@@ -1,7 +1,5 @@
 """Transactions: sends and acks that take effect together, or not at all."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
@@ -11,7 +9,7 @@ import threading
 from collections.abc import Coroutine
 from time import monotonic
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 from weakref import ref
 
 from google.protobuf.message import Message as Proto
@@ -43,8 +41,6 @@ from .reasons import (
 from .v1 import transactions_pb2 as wire
 from .v1.subscriber_pb2 import SettleRequest, SettleResponse
 
-R = TypeVar("R", bound=Proto)
-
 _ATTEMPT_MAX = 10.0  # then a call is repeated, since its broker may be waiting for a frozen coordinator
 _REPORT_TIMEOUT = 1.0
 _COMMIT_RETRY_MAX = 600.0  # coordinators forget an outcome after 15 minutes
@@ -74,7 +70,7 @@ class TransactionCore:
         self.reason = ""
         """The application's reason for an abort."""
 
-    async def _call(self, method: str, request: Proto, reply: type[R], timeout: float) -> R:
+    async def _call[R: Proto](self, method: str, request: Proto, reply: type[R], timeout: float) -> R:
         method = f"/geminga.v1.Transactions/{method}"
         return await self._session.connections.call(method, request, reply, timeout, attempt_max=_ATTEMPT_MAX)
 
@@ -93,7 +89,7 @@ class TransactionCore:
             turn = self._session.turns.setdefault((self._pid, self._request.namespace, name), asyncio.Lock())
             try:
                 await asyncio.wait_for(turn.acquire(), timeout)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 raise Busy(
                     f"this client has another open transaction with the transactional id {name!r}: "
                     "end it first, or use another id or none"
@@ -252,7 +248,7 @@ class TransactionCore:
             timeout += min(max(self._retry_until - monotonic(), 0), _COMMIT_RETRY_MAX)
             try:
                 await self._call("End", request, wire.EndTransactionResponse, timeout)
-            except (TxnAborted, TxnFenced):
+            except TxnAborted, TxnFenced:
                 raise
             except GemingaError as error:
                 raise Indeterminate(f"the commit of transaction {self.work.id}: {error}") from None

@@ -1,7 +1,5 @@
 """Failed sends whose receipts nobody has awaited. `flush` and `close` report them once."""
 
-from __future__ import annotations
-
 import copy
 import threading
 from collections import deque

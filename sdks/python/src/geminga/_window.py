@@ -4,8 +4,6 @@ On shared and key-shared subscriptions the default window follows the applicatio
 jobs leaves the backlog to others. The server cannot see that rate before the first settle.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 _MESSAGES_DEFAULT = 20_000

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Sequence
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 from ._connections import Connections
 from ._consume_line import EXISTING_CONSUMER_WAIT, NEEDS_AN_OPERATOR, Consuming, Receiver
@@ -37,7 +37,6 @@ from .v1.subscriber_pb2 import Delivery, Leave
 if TYPE_CHECKING:
     from ._watchdog import Watchdog
 
-M = TypeVar("M", bound=Message)
 
 _NO_SEGMENT = -1  # it has no owner, so any broker gets the stream
 _HEARTBEAT = 1.0
@@ -165,7 +164,7 @@ class WorkLine(Line[wire.WorkReply]):
             self._is_urgent |= is_urgent
             self.wake()
 
-    def take(self, kind: type[M], waiter: Waiter | None) -> M | Outcome | None:
+    def take[M: Message](self, kind: type[M], waiter: Waiter | None) -> M | Outcome | None:
         """Starts a job. An event if there is one that must wait: ask again after that."""
         jobs, now = self.jobs, monotonic()
         message: Message | Outcome | None = None
@@ -186,7 +185,7 @@ class WorkLine(Line[wire.WorkReply]):
             self.wake()
         return message  # type: ignore[return-value]  # a consumer asks for one kind only
 
-    def _start(self, job: Job, kind: type[M], now: float) -> M | Outcome | None:
+    def _start[M: Message](self, job: Job, kind: type[M], now: float) -> M | Outcome | None:
         run = job.run
         if job.suspect is None:
             job.in_work = True

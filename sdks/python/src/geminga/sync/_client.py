@@ -1,11 +1,9 @@
 """The blocking client. Its methods take their parameters from the asyncio client, so that the two cannot drift."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Coroutine, Sequence
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from .. import _admin, _client, _message, _schemas
 from .._credentials import Token
@@ -16,12 +14,10 @@ from ._half import HalfProducer
 from ._parts import Consumer, Producer, Reader, Received
 from ._transaction import Transaction
 
-P = ParamSpec("P")
-T = TypeVar("T")
-U = TypeVar("U")
 
-
-def _then(method: Callable[Concatenate[Any, P], T], finish: Callable[[T], U]) -> Callable[Concatenate[Any, P], U]:
+def _then[**P, T, U](
+    method: Callable[Concatenate[Any, P], T], finish: Callable[[T], U]
+) -> Callable[Concatenate[Any, P], U]:
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> U:
         return finish(method(self._inner, *args, **kwargs))
 
@@ -29,7 +25,9 @@ def _then(method: Callable[Concatenate[Any, P], T], finish: Callable[[T], U]) ->
     return call
 
 
-def _blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+def _blocking[**P, T](
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
     return _then(method, runtime.block)
 
 

@@ -1,7 +1,5 @@
 """The blocking producer of transactional messages."""
 
-from __future__ import annotations
-
 import inspect
 
 from .. import _half

@@ -1,11 +1,9 @@
 """Blocking producers, consumers, readers and messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any, Self
 
 from .. import _consumer, _message, _producer
 from .._exit import wait_or_report
@@ -20,9 +18,6 @@ from .._records import Data, Headers
 from .._runtime import runtime
 from .._session import Part, close_timeout
 from .._settles import ACCEPT, ACCEPT_UP_TO, Ask
-
-M = TypeVar("M", bound=Message)
-S = TypeVar("S")
 
 
 class Received(Held):
@@ -88,7 +83,7 @@ class _Opened:
         """Waits until all that was sent or settled is answered, or for `timeout` seconds."""
         runtime.block_closing(self._part.close(timeout))
 
-    def __enter__(self: S) -> S:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -162,7 +157,7 @@ class Producer(_Opened):
         self._outbox.report_unobserved()
 
 
-class _Source(_Opened, Generic[M]):
+class _Source[M: Message](_Opened):
     _kind: type[M]
 
     def __init__(self, source: _consumer.Source[Any]) -> None:

@@ -5,7 +5,7 @@ import warnings
 
 from geminga.admin.v1 import admin_pb2 as geminga_dot_admin_dot_v1_dot_admin__pb2
 
-GRPC_GENERATED_VERSION = '1.71.2'
+GRPC_GENERATED_VERSION = '1.75.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

@@ -9,7 +9,7 @@ from geminga.admin.v1 import disk_usage_pb2 as geminga_dot_admin_dot_v1_dot_disk
 from geminga.admin.v1 import doctor_pb2 as geminga_dot_admin_dot_v1_dot_doctor__pb2
 from geminga.admin.v1 import history_pb2 as geminga_dot_admin_dot_v1_dot_history__pb2
 
-GRPC_GENERATED_VERSION = '1.71.2'
+GRPC_GENERATED_VERSION = '1.75.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
