@@ -12,7 +12,7 @@ let compilerState;
 /** @type {(entry: string, entries: string[]) => string} */
 function report(entry, entries) {
   const here = process.cwd();
-  const compilerOptions = { module: "nodenext", lib: ["es2023", "esnext.disposable"], types: ["node"], skipLibCheck: true };
+  const compilerOptions = { module: "nodenext", lib: ["esnext"], types: ["node"], skipLibCheck: true };
   const config = ExtractorConfig.prepare({
     configObjectFullPath: undefined,
     packageJsonFullPath: path.resolve("package.json"),

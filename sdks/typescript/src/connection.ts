@@ -7,7 +7,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { UnavailableError } from "./errors.js";
-import { Deferred, Silence } from "./time.js";
+import { Silence } from "./time.js";
 
 const PROBE_AFTER_MS = 1500;
 const SILENCE_MS_MAX = 5000;
@@ -20,7 +20,7 @@ const CALLS_MAX = 99;
  */
 export class Connection {
   readonly grpc: Client;
-  readonly ready = new Deferred();
+  readonly ready = Promise.withResolvers<void>();
   /** The calls that have reserved it. */
   users = 0;
   /** It gets no new calls, and closes after its last. */

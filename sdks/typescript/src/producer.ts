@@ -5,7 +5,7 @@ import { ClosedError, type GemingaError, NotSentError, tooOld, typed } from "./e
 import { MessagesService, SendRequest } from "./gen/geminga/v1/messages.js";
 import { type Message, sizeOf, toWire } from "./message.js";
 import { type Origin, Outbox, type Receipt } from "./outbox.js";
-import { backOff, Deferred, now } from "./time.js";
+import { backOff, now } from "./time.js";
 import type { Transport } from "./transport.js";
 import { SendResult, UnobservedFailures } from "./unobserved.js";
 
@@ -27,14 +27,14 @@ export class Producer {
   /** @internal */
   readonly transport: Transport;
   /** @internal */
-  readonly ended = new Deferred();
+  readonly ended = Promise.withResolvers<void>();
   readonly #options: Required<ProducerOptions>;
   readonly #outbox: Outbox;
   readonly #unobserved: UnobservedFailures;
   readonly #isInTransaction: boolean;
   readonly #signal: AbortSignal;
   /** Set while calls are made, and resolved after each. */
-  #progress: Deferred | undefined;
+  #progress: PromiseWithResolvers<void> | undefined;
   #isClosed = false;
 
   private constructor(transport: Transport, origin: Origin, options: Required<ProducerOptions>, signal: AbortSignal) {
@@ -131,7 +131,7 @@ export class Producer {
 
   async #run(): Promise<void> {
     for (let failures = 0; this.#outbox.oldest; this.#progress.resolve()) {
-      this.#progress = new Deferred();
+      this.#progress = Promise.withResolvers<void>();
       await nextTurn(); // the sends of this turn of the event loop share the call
       const request = this.#outbox.next(this.#signal.aborted ? Infinity : now());
       if (!request) continue;

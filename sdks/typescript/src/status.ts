@@ -38,7 +38,7 @@ function fields(message: unknown, field: number): (Buffer | number)[] {
   if (!Buffer.isBuffer(message)) return [];
   const values = [];
   try {
-    for (const reader = new BinaryReader(message); reader.pos < reader.len; ) {
+    for (const reader = new BinaryReader(message); reader.pos < reader.len;) {
       const [number, type] = reader.tag();
       if (number !== field) reader.skip(type);
       else values.push(type === WireType.Varint ? reader.uint32() : Buffer.from(reader.bytes()));

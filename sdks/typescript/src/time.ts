@@ -27,15 +27,6 @@ export async function until(ms: number, condition: () => boolean): Promise<boole
   return true;
 }
 
-export class Deferred<T = void> {
-  resolve!: (value: T) => void;
-  reject!: (error: unknown) => void;
-  readonly promise = new Promise<T>((resolve, reject) => {
-    this.resolve = resolve;
-    this.reject = reject;
-  });
-}
-
 /** Measures a peer's silence in timer ticks, so that a blocked event loop is not blamed on the peer. */
 export class Silence {
   ms = 0;

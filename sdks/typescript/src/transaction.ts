@@ -6,7 +6,7 @@ import type { Message } from "./message.js";
 import type { Receipt } from "./outbox.js";
 import type { Producer } from "./producer.js";
 import type { Received } from "./received.js";
-import { backOff, Deferred, now, within } from "./time.js";
+import { backOff, now, within } from "./time.js";
 import type { Transport } from "./transport.js";
 import { shortened, type Verb } from "./work/settles.js";
 
@@ -42,21 +42,21 @@ export class Transaction {
   /** The id for `geminga txn describe`. */
   readonly id: string;
   /** @internal */
-  readonly ended: Deferred;
+  readonly ended: PromiseWithResolvers<void>;
   readonly #transport: Transport;
   readonly #timeoutAt: number;
   readonly #ack: Verb;
   readonly #producers = new Map<Producer, Producer>();
   readonly #accepted: Received["origin"][] = [];
   readonly #unanswered = new Set<Promise<unknown>>();
-  readonly #failed = new Deferred();
+  readonly #failed = Promise.withResolvers<void>();
   readonly #stopping = new AbortController();
   #failure: GemingaError | undefined;
   /** Set by the first `commit` or `abort`. */
   #ending: Promise<void> | undefined;
   #isCommit = false;
 
-  private constructor(transport: Transport, { txn, timeoutMs }: BeginTransactionResponse, ended: Deferred) {
+  private constructor(transport: Transport, { txn, timeoutMs }: BeginTransactionResponse, ended: PromiseWithResolvers<void>) {
     this.id = txn;
     this.ended = ended;
     this.#transport = transport;
@@ -75,7 +75,7 @@ export class Transaction {
       held,
       timeoutMs: millis("timeoutMs", options.timeoutMs),
     });
-    const [key, ended] = [`${namespace}/${transactionalId ?? ""}`, new Deferred()];
+    const [key, ended] = [`${namespace}/${transactionalId ?? ""}`, Promise.withResolvers<void>()];
     const id = ids.get(key) ?? { turn: Promise.resolve() };
     if (transactionalId) ids.set(key, id);
     const { turn } = id;
@@ -127,7 +127,7 @@ export class Transaction {
   async flush(): Promise<void> {
     const answered = Promise.race([Promise.all(this.#unanswered), this.#failed.promise]);
     if (!(await within(this.#timeoutAt - now(), answered))) {
-      const cause = [...this.#producers.values()].find((producer) => producer.obstacle)?.obstacle;
+      const cause = this.#producers.values().find((producer) => producer.obstacle)?.obstacle;
       this.#fail(new RefusedError("TXN_NOT_OPEN", `it has timed out${cause ? `: ${cause.message}` : ""}`, { cause }));
     }
     if (this.#failure) throw this.#failure;
@@ -154,7 +154,7 @@ export class Transaction {
     const handler = this.#accepted.find(({ job }) => job.handler && job.stage !== "revoked")?.job.handler;
     if (!handler) return this.abort();
     // The error is thrown on only after this returns.
-    const reason = new Deferred<string | undefined>();
+    const reason = Promise.withResolvers<string | undefined>();
     const timer = setTimeout(() => reason.resolve(undefined), HANDLER_END_MS);
     this.#ending = this.#abort(reason.promise);
     const ended = this.#ending.catch(() => {}); // or else the broker aborts it
@@ -176,7 +176,7 @@ export class Transaction {
     if (this.#ending) throw new ClosedError("transaction");
     // In another client's cluster the id may mean another transaction.
     if (transport !== this.#transport) throw this.#fail(invalid("pass a producer or a message of the transaction's own client"));
-    const outcome = new Promise<T>((resolve) => resolve(start())).catch((error) => Promise.reject(this.#fail(typed(error))));
+    const outcome = Promise.try(start).catch((error) => Promise.reject(this.#fail(typed(error))));
     const forget = (): boolean => this.#unanswered.delete(answered);
     const answered = outcome.then(forget, forget);
     this.#unanswered.add(answered);

@@ -3,7 +3,7 @@ import { integer, unexpected } from "./arguments.js";
 import { JOBS_MAX } from "./consumer.js";
 import { describe, IndeterminateError } from "./errors.js";
 import { Received } from "./received.js";
-import { Deferred, now, until } from "./time.js";
+import { now, until } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { HandlerSlot } from "./work/handlers.js";
 import { type Job, nameOf } from "./work/jobs.js";
@@ -35,8 +35,8 @@ export class Worker {
   /** Resolves after `close`, and rejects if an error ends the worker. Unless you handle that rejection, Node ends the process. */
   readonly closed: Promise<void>;
   /** @internal */
-  readonly ended = new Deferred();
-  readonly #stopping = new Deferred<undefined>();
+  readonly ended = Promise.withResolvers<void>();
+  readonly #stopping = Promise.withResolvers<undefined>();
   readonly #session: Session;
   readonly #handler: Handler<Received[]>;
 

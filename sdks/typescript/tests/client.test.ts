@@ -6,7 +6,6 @@ import { promisify } from "node:util";
 import { Server, ServerCredentials } from "@grpc/grpc-js";
 import { AdminService } from "../src/gen/geminga/admin/v1/admin.js";
 import { Client, type ConsumerOptions, type NewSubscription, type Producer, type Received } from "../src/index.js";
-import { Deferred } from "../src/time.js";
 import { useServer } from "./server.js";
 
 const server = useServer();
@@ -71,7 +70,7 @@ withTopic("a handler's error is the reason of its disposed transaction's dead le
 });
 
 withTopic("an overdue handler's transaction is aborted while the handler hangs", async ({ client, producer, topic }) => {
-  const over = new Deferred();
+  const over = Promise.withResolvers<void>();
   const transaction = await client.beginTransaction();
   const handle = async (message: Received): Promise<void> => {
     transaction.accept(message);
@@ -106,7 +105,7 @@ withTopic("a blocked event loop keeps its message and its transaction", async ({
 });
 
 withTopic("a handler that outlasts the shutdown is signalled, and costs no attempt", async ({ client, producer, topic }) => {
-  const started = new Deferred<Received>();
+  const started = Promise.withResolvers<Received>();
   const hang = (message: Received): Promise<unknown> => {
     started.resolve(message);
     return once(message.signal, "abort");
@@ -159,7 +158,7 @@ withTopic("a batch ends before its messages expire or time out", async ({ client
 });
 
 withTopic("a handler that accepts early keeps its key until it returns", async ({ client, producer, topic }) => {
-  const [steps, otherKey, done] = [[] as string[], new Deferred(), new Deferred()];
+  const [steps, otherKey, done] = [[] as string[], Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const handle = async (message: Received): Promise<void> => {
     if (message.text() === "first") {
       await message.accept();

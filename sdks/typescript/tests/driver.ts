@@ -6,7 +6,6 @@ import { context, propagation, ROOT_CONTEXT } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { CompositePropagator, W3CBaggagePropagator, W3CTraceContextPropagator } from "@opentelemetry/core";
 import * as sdk from "../src/index.js";
-import { Deferred } from "../src/time.js";
 
 // biome-ignore lint/suspicious/noExplicitAny: each operation has its own fields
 type Request = Record<string, any>;
@@ -17,7 +16,7 @@ interface Job {
   trace: Record<string, string>;
   scope: AsyncResource;
   /** Resolves with the `finish` request. */
-  end: Deferred<Request>;
+  end: PromiseWithResolvers<Request>;
 }
 
 /** The sends whose rejection must not end the driver. */
@@ -30,12 +29,12 @@ function cancellation({ messages }: Job): Promise<unknown> {
 class Pool {
   worker!: sdk.Worker;
   readonly #unreported: Job[] = [];
-  readonly #waiting: Deferred<Job>[] = [];
+  readonly #waiting: PromiseWithResolvers<Job>[] = [];
 
   constructor(private readonly isCancellable: boolean) {}
 
   readonly handle = async (input: sdk.Received | sdk.Received[]): Promise<void> => {
-    const job = { messages: [input].flat(), trace: {}, scope: new AsyncResource("job"), end: new Deferred<Request>() };
+    const job = { messages: [input].flat(), trace: {}, scope: new AsyncResource("job"), end: Promise.withResolvers<Request>() };
     propagation.inject(context.active(), job.trace);
     const waiting = this.#waiting.shift();
     if (waiting) waiting.resolve(job);
@@ -55,7 +54,7 @@ class Pool {
   };
 
   async next(): Promise<Job> {
-    const [job, waiting] = [this.#unreported.shift(), new Deferred<Job>()];
+    const [job, waiting] = [this.#unreported.shift(), Promise.withResolvers<Job>()];
     if (job) return job;
     this.#waiting.push(waiting);
     this.worker.closed.then(() => waiting.reject(new sdk.ClosedError("worker")), waiting.reject);

@@ -24,7 +24,7 @@ test("the packed package runs the examples of its page, from ES modules and Comm
   };
   write("package.json", "{}");
   const archive = await run(join(checkout, "scripts/sdks/typescript"), "pack", ".");
-  await run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", archive, "@types/node@20");
+  await run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", archive, "@types/node@26");
 
   const page = readFileSync(join(checkout, "docs/clients/typescript.md"), "utf8");
   const [first = "", ...others] = [...page.matchAll(/```ts\n(.*?)```/gs)].map((match) => match[1] ?? "");
@@ -37,6 +37,7 @@ test("the packed package runs the examples of its page, from ES modules and Comm
       console.log(error instanceof (await import("geminga")).RefusedError);
     });`;
   const files = [write("common.cts", common), ...examples.map((code, n) => write(`${n}.mts`, code))];
+  // An old target, since the package's types must not make programs raise theirs.
   await run(join(tools, ".bin/tsc"), "--strict", "--module", "nodenext", "--target", "es2022", "--types", "node", ...files);
 
   equal(await run("node", "common.cjs"), "true");

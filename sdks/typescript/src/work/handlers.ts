@@ -1,7 +1,6 @@
 // Finds a pool's overdue and hung handlers, without I/O. docs/clients/workers.md has the rules.
 import { type GemingaError, IndeterminateError, NotHeldError } from "../errors.js";
 import { SubscriptionType } from "../gen/geminga/v1/common.js";
-import { Deferred } from "../time.js";
 import { type Job, type JobTable, nameOf } from "./jobs.js";
 import { failedAttempt, type Verb } from "./settles.js";
 
@@ -40,7 +39,7 @@ export interface PoolLimits {
 export class Handlers {
   readonly slots: readonly HandlerSlot[];
   /** Resolves when hung handlers leave the pool no way to go on. */
-  readonly failed = new Deferred();
+  readonly failed = Promise.withResolvers<void>();
   failure: GemingaError | undefined;
   /** Also those whose job is settled or revoked. */
   running = 0;

@@ -34,7 +34,7 @@ class Isolation {
   }
 
   #isIdle({ jobs, handlers }: Session): boolean {
-    return handlers.running === 0 && [...jobs.held.values()].every((job) => job.stage === "waiting" || this.#reserved.has(job));
+    return handlers.running === 0 && jobs.held.values().every((job) => job.stage === "waiting" || this.#reserved.has(job));
   }
 
   #pause(isPaused: boolean): void {

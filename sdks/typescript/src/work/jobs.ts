@@ -65,7 +65,7 @@ export class JobTable {
 
   /** No job comes until the application settles a message that it has. */
   get waitsForSettles(): boolean {
-    return this.endsBatch && !this.hasWaiting && [...this.held.values()].some(({ stage }) => stage === "started");
+    return this.endsBatch && !this.hasWaiting && this.held.values().some(({ stage }) => stage === "started");
   }
 
   add({ runs, waitMs, endsBatch, flowsApplied }: Jobs, now: number): void {

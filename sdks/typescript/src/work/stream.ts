@@ -8,7 +8,7 @@ import {
   withLastRefusal,
 } from "../errors.js";
 import { type OpenWork, WorkersService, type WorkFrame, type WorkReply } from "../gen/geminga/v1/workers.js";
-import { backOff, Deferred, now, within } from "../time.js";
+import { backOff, now, within } from "../time.js";
 import type { Transport } from "../transport.js";
 import type { Handlers } from "./handlers.js";
 import type { JobTable } from "./jobs.js";
@@ -33,8 +33,8 @@ interface Owner {
 /** Keeps a `Work` stream open, at any broker. */
 export class WorkStream {
   /** Resolves with the error, if one has ended it. */
-  readonly ended = new Deferred<GemingaError | undefined>();
-  readonly #opened = new Deferred();
+  readonly ended = Promise.withResolvers<GemingaError | undefined>();
+  readonly #opened = Promise.withResolvers<void>();
   readonly #ending = new AbortController();
   #attempt = new AbortController();
   #write: ((frame: WorkFrame) => void) | undefined;
