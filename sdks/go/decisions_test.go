@@ -114,7 +114,7 @@ func randomMessage(r *rand.Rand) *Message {
 
 func TestBatchesKeepOrderBoundsAndAnIndexThatFitsTheGeneratedDecoder(t *testing.T) {
 	seeds(t, func(r *rand.Rand) error {
-		g := batcher{batching: batching{bytesMax: 1 + r.IntN(1000), messagesMax: 1 + r.IntN(8), linger: 5, spread: 20}, serverLevel: r.Uint32N(3)}
+		g := batcher{bytesMax: 1 + r.IntN(1000), messagesMax: 1 + r.IntN(8), linger: 5, spread: 20, serverLevel: r.Uint32N(3)}
 		var sent []*Message
 		var cut []*batch
 		for now := instant(1); now < 200; now += instant(r.IntN(4)) {

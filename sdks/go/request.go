@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	pb "geminga.io/sdks/go/gemingav1"
 )
 
@@ -148,16 +146,16 @@ func singleMessage(ctx context.Context, m Message) (*pb.Message, error) {
 		}
 	})
 	if !m.EventTime.IsZero() {
-		message.EventTimeMs = proto.Uint64(epochMillis(m.EventTime))
+		message.EventTimeMs = new(epochMillis(m.EventTime))
 	}
 	if !m.DeliverAt.IsZero() {
-		message.DeliverAtMs = proto.Uint64(epochMillis(m.DeliverAt))
+		message.DeliverAtMs = new(epochMillis(m.DeliverAt))
 	}
 	if m.Priority > 0 {
-		message.Priority = proto.Uint32(uint32(m.Priority))
+		message.Priority = new(uint32(m.Priority))
 	}
 	if m.TTL != 0 {
-		message.TtlMs = proto.Uint64(longMillis(m.TTL))
+		message.TtlMs = new(longMillis(m.TTL))
 	}
 	return message, nil
 }

@@ -91,7 +91,7 @@ func (s *settles) askUpTo(h *hold, now instant) *request {
 		top = open[len(open)-1]
 	}
 	if !overtakes {
-		return s.enter(&request{ask: ask{verb: verbAcceptUpTo}, hold: top, deadline: now.add(settleTimeout)})
+		return s.enter(&request{verb: verbAcceptUpTo, hold: top, deadline: now.add(settleTimeout)})
 	}
 	// To accept everything would overtake a release or a reject, so each is accepted by itself. Frames are answered in order.
 	for _, below := range open {

@@ -335,11 +335,9 @@ func (t *Transaction) reportAbort() {
 	defer cancel()
 	var reports sync.WaitGroup
 	for origin := range origins {
-		reports.Add(1)
-		go func() {
-			defer reports.Done()
+		reports.Go(func() {
 			_ = origin.settle(ctx, report, 0, 0)
-		}()
+		})
 	}
 	reports.Wait()
 }

@@ -22,10 +22,11 @@ type window struct {
 }
 
 func newWindow(messages, bytes int) window {
-	return window{adaptive: messages <= 0, credit: credit{
+	return window{
+		adaptive: messages <= 0,
 		messages: uint64(min(positiveOr(messages, windowMessagesDefault), 100_000)),
 		bytes:    uint64(min(max(positiveOr(bytes, 8<<20), 64<<10), 1<<30)),
-	}}
+	}
 }
 
 // atOpen is the window of a new stream. sharesWork: other consumers can take what this one leaves.

@@ -51,7 +51,7 @@ func stubs(checkout, out string, plugins []string) error {
 			options = append(options, fmt.Sprintf("M%s=%s/%s", name, module, p[1]))
 		}
 	}
-	request.Parameter = proto.String(strings.Join(options, ","))
+	request.Parameter = new(strings.Join(options, ","))
 	compiler := protocompile.Compiler{
 		Resolver:       protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{root}}),
 		SourceInfoMode: protocompile.SourceInfoStandard,
