@@ -24,10 +24,15 @@ install_once() {
     echo "$root"
 }
 
+python_version=$(readlink -f "$(dirname "${BASH_SOURCE[0]}")/../.python-version")
+
 # A Python environment in the present directory, with what these arguments of `pip install` name.
 environment() {
-    "${PYTHON:-python3}" -m venv --without-pip .
-    "${PYTHON:-python3}" -m pip --python bin/python install --quiet --disable-pip-version-check --no-compile "$@"
+    local python
+    # A version manager follows .python-version only inside the checkout.
+    python=${PYTHON:-$(cd "${python_version%/*}" && python3 -c 'import sys; print(sys.executable)')}
+    "$python" -m venv --without-pip .
+    "$python" -m pip --python bin/python install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
 maven_plugin=org.apache.maven.plugins:maven-dependency-plugin:3.6.1
@@ -49,5 +54,5 @@ POM
     mvn --batch-mode --quiet "$maven_plugin:copy-dependencies" -DincludeScope=runtime -DoutputDirectory=lib
 }
 
-# A version that changes with these files.
-pins() { cat "$@" | sha256sum | cut -c1-16; }
+# A version that changes with these files, and with Python's.
+pins() { cat "$python_version" "$@" | sha256sum | cut -c1-16; }
