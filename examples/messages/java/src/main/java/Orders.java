@@ -52,7 +52,7 @@ public final class Orders {
             isStopping.set(true);
             try {
                 working.join(30_000);
-            } catch (InterruptedException interrupt) {
+            } catch (InterruptedException _) {
                 Thread.currentThread().interrupt();
             }
         }));

@@ -281,11 +281,6 @@ public final class Driver {
         if (object(request, "job") instanceof Call call) return call.context;
         return W3C.extract(Context.root(), new Request(request.get("trace").orElseGet(JsonObject::new).getAsJsonObject()), new TextMapGetter<>() {
             @Override
-            public Iterable<String> keys(Request trace) {
-                return trace.fields.keySet();
-            }
-
-            @Override
             public String get(Request trace, String name) {
                 return trace.text(name).orElse(null);
             }

@@ -174,8 +174,8 @@ public final class Client implements AutoCloseable {
         connection.close();
         forRequests.close();
         if (errors.isEmpty()) return;
-        errors.stream().skip(1).forEach(errors.get(0)::addSuppressed);
-        throw errors.get(0);
+        errors.stream().skip(1).forEach(errors.getFirst()::addSuppressed);
+        throw errors.getFirst();
     }
 
     private void closeAll(Class<?> kind, List<GemingaException> errors) {

@@ -90,7 +90,7 @@ final class Credentials {
             if (certificate != null) {
                 var store = emptyStore();
                 var chain = certificates(certificate);
-                store.setKeyEntry("client", privateKey(key, chain.get(0).getPublicKey()), new char[0], chain.toArray(Certificate[]::new));
+                store.setKeyEntry("client", privateKey(key, chain.getFirst().getPublicKey()), new char[0], chain.toArray(Certificate[]::new));
                 var keys = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
                 keys.init(store, new char[0]);
                 tls.keyManager(keys.getKeyManagers());
@@ -122,7 +122,7 @@ final class Credentials {
     }
 
     static PrivateKey privateKey(Path file, PublicKey of) throws GeneralSecurityException {
-        var block = blocks(file, "(RSA |EC )?PRIVATE KEY", "private key").get(0);
+        var block = blocks(file, "(RSA |EC )?PRIVATE KEY", "private key").getFirst();
         var key = ByteString.copyFrom(Base64.getMimeDecoder().decode(block.group(2)));
         if (!block.group(1).equals("PRIVATE KEY")) {
             // The JDK reads only PKCS #8: a version, the algorithm with which the public key begins, and the key in its older form.

@@ -39,7 +39,7 @@ final class HandlerSlot {
 
     /** Names the call in logs and errors. */
     String name() {
-        Job first = jobs.get(0);
+        Job first = jobs.getFirst();
         return "segment " + first.source.segment() + ", offset " + first.offset + ", attempt " + first.delivery.getAttempt()
                 + (jobs.size() > 1 ? " (a batch of " + jobs.size() + ")" : "");
     }

@@ -229,7 +229,7 @@ final class HeldWork {
         int count = 0;
         for (var jobs : held.stream().collect(Collectors.groupingBy(job -> job.source)).values()) {
             var ranges = Job.ranges(jobs, job -> job.offset);
-            var source = jobs.get(0).source;
+            var source = jobs.getFirst().source;
             count += ranges.size();
             if (count > HELD_RANGES_MAX) jobs.forEach(this::revoke);
             else claims.add(HeldJobs.newBuilder().setSegment(source.segment()).setHandle(source.handle()).addAllRanges(ranges).build());
@@ -273,7 +273,7 @@ final class HeldWork {
         if (pending.parts.removeIf(part -> part.job.isRevoked)) answer(pending.verb, revoked, new NotHeld());
         var jobs = pending.parts.stream().map(Part::job).toList();
         if (jobs.isEmpty()) unanswered.remove(pending.token);
-        else flow.addSettlesBuilder().setSegment(jobs.get(0).source.segment()).setSettle(Verbs.applied(pending.verb, pending.token, jobs));
+        else flow.addSettlesBuilder().setSegment(jobs.getFirst().source.segment()).setSettle(Verbs.applied(pending.verb, pending.token, jobs));
         return jobs.size();
     }
 

@@ -27,7 +27,7 @@ final class HungThreads {
         HUNG.removeIf(thread -> !thread.isAlive());
         if (HUNG.isEmpty()) return;
         List<Thread> others = Thread.getAllStackTraces().keySet().stream().filter(thread -> !thread.isDaemon() && !HUNG.contains(thread)).toList();
-        if (others.size() == 1 && others.get(0).getName().startsWith(AFTER_MAIN)) {
+        if (others.size() == 1 && others.getFirst().getName().startsWith(AFTER_MAIN)) {
             Tasks.LOG.log(WARNING, "the process exits with status 1, because only hung handlers keep it alive");
             // Shutdown hooks may need this lock and the SDK's threads.
             new Thread(() -> System.exit(1), "geminga-exit").start();

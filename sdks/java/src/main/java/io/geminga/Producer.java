@@ -183,7 +183,7 @@ public final class Producer implements AutoCloseable {
         }
         memory.release(decided.stream().mapToInt(this::cost).sum());
         var failed = decided.stream().filter(send -> send.error != null).toList();
-        if (!failed.isEmpty()) log(failed.size(), failed.get(0).error);
+        if (!failed.isEmpty()) log(failed.size(), failed.getFirst().error);
         IS_REPORTING.set(true);
         for (Send send : decided) {
             if (send.error == null) send.result.complete(send.receipt);

@@ -165,8 +165,8 @@ final class SendQueue {
 
     /** The call's open messages lead the next one, with new numbers. */
     private void endCall() {
-        for (int i = call.size() - 1; i >= 0; i--) {
-            if (call.get(i).isOpen()) queued.addFirst(call.get(i));
+        for (Send send : call.reversed()) {
+            if (send.isOpen()) queued.addFirst(send);
         }
         call.clear();
         request = null;

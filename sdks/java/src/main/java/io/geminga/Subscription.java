@@ -107,13 +107,12 @@ public final class Subscription {
     }
 
     /** Starts so many threads, which call the handler in parallel as far as the subscription's order allows. */
-    @SuppressWarnings("try")
     public Worker worker(int handlers, Handler<Received> handler) throws InterruptedException {
         Objects.requireNonNull(handler, "handler");
         Arguments.within("handlers", handlers, 1, 10_000);
         return client.adopt(new Worker(connect(handlers, false), stopTimeoutMs, handlers, 1, 0, batch -> {
-            try (var scope = batch.get(0).context().makeCurrent()) {
-                handler.handle(batch.get(0));
+            try (var _ = batch.getFirst().context().makeCurrent()) {
+                handler.handle(batch.getFirst());
             }
         }).start(), Worker::close);
     }

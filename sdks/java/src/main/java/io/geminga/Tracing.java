@@ -14,11 +14,6 @@ final class Tracing {
     private static final TextMapPropagator BAGGAGE = W3CBaggagePropagator.getInstance();
     private static final TextMapGetter<Job> HEADERS = new TextMapGetter<>() {
         @Override
-        public Iterable<String> keys(Job job) {
-            return job.message.getHeadersMap().keySet();
-        }
-
-        @Override
         public String get(Job job, String name) {
             boolean ofBatch = name.equals("traceparent") && !job.delivery.getTraceparent().isEmpty();
             return job.message.getHeadersOrDefault(name, ofBatch ? job.delivery.getTraceparent() : null);

@@ -40,7 +40,7 @@ final class Verbs {
     /** The jobs have one source. */
     static Settle applied(Settle verb, long token, List<Job> jobs) {
         var settle = verb.toBuilder().setToken(token);
-        var handle = jobs.get(0).source.handle();
+        var handle = jobs.getFirst().source.handle();
         var ranges = Job.ranges(jobs, job -> job.offset);
         switch (verb.getVerbCase()) {
             case ACCEPT -> settle.getAcceptBuilder().setHandle(handle).addAllRanges(ranges);

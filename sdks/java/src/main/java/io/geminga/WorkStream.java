@@ -100,7 +100,7 @@ final class WorkStream {
         try {
             do {
                 gather(slot, batch, max, waitMs, until);
-                if (!batch.isEmpty() && batch.get(0).runsAlone()) isolate(slot, batch);
+                if (!batch.isEmpty() && batch.getFirst().runsAlone()) isolate(slot, batch);
             } while (batch.isEmpty() && Tasks.now() < until);
         } catch (InterruptedException | GemingaException error) {
             settleAll(batch, Verbs.GIVE_BACK);
@@ -134,7 +134,7 @@ final class WorkStream {
                     awaitedBatches -= max > 1 ? 1 : 0;
                 }
             }
-            if (!batch.isEmpty() && !batch.get(0).runsAlone()) handOver(slot, batch, now);
+            if (!batch.isEmpty() && !batch.getFirst().runsAlone()) handOver(slot, batch, now);
         } finally {
             pollsUntil = batch.isEmpty() && !open.getSerial() ? now + POLL_MS : 0;
             onChange();
@@ -143,7 +143,7 @@ final class WorkStream {
 
     private void isolate(HandlerSlot slot, List<Job> batch) throws InterruptedException {
         try {
-            Isolation.begin(this, batch.get(0));
+            Isolation.begin(this, batch.getFirst());
         } catch (GemingaException refused) {
             batch.clear();
         }

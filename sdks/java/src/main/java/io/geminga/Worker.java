@@ -116,7 +116,7 @@ public final class Worker implements AutoCloseable {
             return false;
         }
         // The handler may change its list.
-        Received first = batch.get(0);
+        Received first = batch.getFirst();
         boolean isBatch = batch.size() > 1;
         Throwable error = null;
         try {
