@@ -3,13 +3,11 @@
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing
-from typing import Any, TypeVar
+from typing import Any
 
 import pika
 
 from machine import TIMEOUT
-
-T = TypeVar("T")
 
 
 def connect(address: str, virtual_host: str = "/", **options: object) -> AbstractContextManager[Any]:
@@ -17,7 +15,7 @@ def connect(address: str, virtual_host: str = "/", **options: object) -> Abstrac
     return closing(pika.BlockingConnection(pika.ConnectionParameters(host, int(port), virtual_host, **options)))
 
 
-def eventually(what: str, look: Callable[[], T | None]) -> T:
+def eventually[T](what: str, look: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + TIMEOUT / 4
     while (found := look()) is None:
         assert time.monotonic() < deadline, f"waited in vain for {what}"

@@ -89,7 +89,7 @@ def is_imported(address: str) -> bool | None:
     try:
         with log_in(address, "root") as connection:
             connection.channel().queue_declare("jobs", passive=True)
-    except (AMQPConnectionError, ChannelClosedByBroker):
+    except AMQPConnectionError, ChannelClosedByBroker:
         return None
     return True
 

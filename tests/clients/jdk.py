@@ -7,6 +7,8 @@ from pathlib import Path
 from machine import install
 
 SHORT_LIVED = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m", "-Xlog:disable"]
+# Other projects' libraries load native code and use sun.misc.Unsafe. The JVM would warn of both in the output that tests read.
+ALLOWED = ["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"]
 
 
 def program(name: str) -> str:
@@ -16,7 +18,7 @@ def program(name: str) -> str:
 def jvm(jars: str, *flags: str) -> list[str]:
     """A JVM that takes little CPU and memory, with the jars that `install` has under this name."""
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
-    return [program("java"), *SHORT_LIVED, quiet, *flags, "-cp", f"{install(jars)}/lib/*"]
+    return [program("java"), *SHORT_LIVED, *ALLOWED, quiet, *flags, "-cp", f"{install(jars)}/lib/*"]
 
 
 def properties(file: Path, settings: Mapping[str, object]) -> Path:

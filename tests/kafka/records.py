@@ -3,15 +3,13 @@
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupState, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType
 from confluent_kafka.cimpl import NewPartitions, NewTopic
 
 from machine import TIMEOUT
-
-T = TypeVar("T")
 
 
 class Row(NamedTuple):
@@ -26,7 +24,7 @@ def _row(message: Message) -> Row:
     return Row((message.key() or b"").decode(), None if value is None else value.decode(), message.timestamp()[1])
 
 
-def _retried(request: Callable[[], T]) -> T:
+def _retried[T](request: Callable[[], T]) -> T:
     """librdkafka gives up after a few tries while a coordinator loads or moves."""
     deadline = time.monotonic() + TIMEOUT
     while True:

@@ -30,7 +30,7 @@ def in_apache_pulsar(work: Path, part: str) -> list[Outcome]:
 
 
 def _compiled(work: Path) -> Path:
-    flags = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-encoding", "UTF-8", "-cp", f"{install('java')}/lib/*"]
+    flags = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-cp", f"{install('java')}/lib/*"]
     run([jdk.program("javac"), *flags, "-d", work / "classes", *HERE.glob("java/*.java")]).lines()
     return work / "classes"
 

@@ -53,6 +53,8 @@ class Library:
         (self.directory / "hosts").write_text(f"127.0.0.1 localhost {socket.gethostname()}\n")  # Java's client looks its host up
         if self.language in JAVA:
             flags = ["-J-XX:TieredStopAtLevel=1", "-proc:none", "-nowarn", "-cp", f"{install(self.language)}/lib/*"]
+            if self.language != "java":
+                flags += ["--release", "17"]  # Spring 5 cannot read the class files of Java 25
             run([jdk.program("javac"), *flags, "-d", self.directory, HERE / f"{JAVA[self.language]}.java"]).lines()
 
     def start(self, program: Path | None = None, ca: Path | None = None) -> subprocess.Popen[str]:
@@ -61,7 +63,7 @@ class Library:
         words = [sys.executable, str(HERE / "offline.py"), str(program or HERE / "driver.py")]
         if self.language in JAVA:
             files = [f"-Duser.home={home}", f"-Djava.io.tmpdir={home}", f"-Djdk.net.hosts.file={self.directory}/hosts"]
-            *jvm, jars = jdk.jvm(self.language, "-Xmx512m", "-Dfile.encoding=UTF-8", *files)
+            *jvm, jars = jdk.jvm(self.language, "-Xmx512m", *files)
             words = [*jvm, f"{self.directory}:{jars}", str(program or JAVA[self.language])]
         # None of the user's other settings: they may name proxies.
         env = {name: os.environ[name] for name in ("PATH", "PYTHONPYCACHEPREFIX")} | {"HOME": str(home)}

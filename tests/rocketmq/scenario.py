@@ -7,14 +7,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from clients import SOON, Client, ClientError, Driver, Json, Library, Producer, SimpleConsumer, started_driver
 from machine import run
 from servers import Group, Server
 
-Kind = TypeVar("Kind", bound=Client)
-Result = TypeVar("Result")
 GEMINGA = ("standalone", "cluster")
 GUARDED = ("guarded", "guarded-cluster")
 EVERYWHERE = (*GEMINGA, "reference")
@@ -68,7 +66,7 @@ class Test:
         """For a client that is killed."""
         return self.cleanup.enter_context(started_driver(self.library))
 
-    def _start(self, kind: type[Kind], op: str, driver: Driver | None = None, **changed: object) -> Kind:
+    def _start[Kind: Client](self, kind: type[Kind], op: str, driver: Driver | None = None, **changed: object) -> Kind:
         names = {"endpoints": self.server.endpoints, "namespace": "", "topic": self.name, "group": self.name}
         # The clients' own timeout of 3 s is too short for a busy machine. RocketMQ refuses a poll below 5 s.
         usual = {"filter": "*", "sql": False, "timeout": 20, "wait": 1 if self.server.admin else 5}
@@ -107,7 +105,7 @@ def eventually(what: str, holds: Callable[[], object], within: int = SOON) -> No
         time.sleep(0.5)
 
 
-def retried(call: Callable[[], Result]) -> Result:
+def retried[Result](call: Callable[[], Result]) -> Result:
     deadline = time.monotonic() + SOON
     while True:
         try:

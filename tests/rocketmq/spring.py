@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from clients import SOON, Client, Driver, Json, Library, Message
 from scenario import Test, eventually, retried
@@ -86,8 +86,7 @@ class Sender(Instance):
         return sum(queue.end - max(queue.committed, 0) for queue in self.queues(group=group))
 
 
-Kind = TypeVar("Kind", bound=Instance)
-Start = Callable[[Driver, str, Json], Kind]
+type Start[Kind: Instance] = Callable[[Driver, str, Json], Kind]
 
 
 @dataclass(frozen=True)
@@ -105,7 +104,9 @@ class SpringTest(Test):
     def consumer(self, bean: str = "Concurrent", **settings: Any) -> Instance:
         return self.instance(Instance, bean, **settings)
 
-    def instance(self, kind: Start[Kind], bean: str, *, key: str = "", secret: str = "", namespace: str = "", **changed: object) -> Kind:
+    def instance[Kind: Instance](
+        self, kind: Start[Kind], bean: str, *, key: str = "", secret: str = "", namespace: str = "", **changed: object
+    ) -> Kind:
         # Without a name server the client would ask a host on the internet for one.
         assert self.server.name_server.startswith("127.0.0.1:"), self.server
         self.application.given.update({self.server.name_server, self.server.broker or self.server.name_server})

@@ -51,7 +51,7 @@ class Handover:
 class Member(Instance):
     """Takes a moment for each message, so that two holders of a queue would overlap."""
 
-    def __init__(self, members: list["Member"], driver: Driver, kind: str, settings: Json) -> None:
+    def __init__(self, members: list[Member], driver: Driver, kind: str, settings: Json) -> None:
         self.finished: dict[int, float] = {}
         members.append(self)  # an application that fails to start may have consumed and committed by then
         super().__init__(driver, kind, settings)

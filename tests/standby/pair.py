@@ -36,7 +36,7 @@ class Side:
             with closing(HTTPConnection(self.addresses["health"], timeout=10)) as connection:
                 connection.request("GET", f"/writable/{NAMESPACE}")
                 return connection.getresponse().status == 200
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
 
 

@@ -14,7 +14,6 @@ import org.apache.pulsar.client.api.PulsarClient;
 /** Pulsar's standalone by its own script and settings, except that the journal is synced before a receipt. */
 final class Pulsar {
     private static final int CALLS_MAX = 64;
-    private static final int JAVA = 25;
 
     record Urls(String service, String web) {}
 
@@ -52,7 +51,6 @@ final class Pulsar {
         command.environment().putAll(Map.of("PULSAR_STANDALONE_CONF", Files.write(directory.resolve("settings"), settings).toString(),
             "PULSAR_LOG_DIR", directory.toString(),
             "JAVA_TOOL_OPTIONS", "-XX:-UsePerfData -XX:-UseDynamicNumberOfCompilerThreads -Djava.io.tmpdir=" + directory));
-        if (Runtime.version().feature() < JAVA) command.environment().put("JAVA_HOME", Machine.install("jdk").resolve("env/lib/jvm").toString());
         server.start(command, () -> Server.answers(http, "/admin/v2/namespaces/public/default"));
     }
 
