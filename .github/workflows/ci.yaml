@@ -36,7 +36,7 @@ jobs:
     name: ${{ matrix.stage }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Tests mount a small disk to fill it, and wait for killed processes to be gone.
       options: --privileged --init
     timeout-minutes: 120
@@ -48,18 +48,28 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - name: Install Python, a JDK and Maven
+      - name: Install tools
         run: |
           git config --global --add safe.directory '*'
           apt-get update
-          apt-get install --yes --no-install-recommends iproute2 jq maven openjdk-17-jdk-headless python3-dev python3-pip python3-venv zstd
+          apt-get install --yes --no-install-recommends iproute2 jq zstd
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

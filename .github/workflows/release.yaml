@@ -17,7 +17,7 @@ env:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     timeout-minutes: 180
     steps:
       - name: Require a registry
@@ -30,12 +30,22 @@ jobs:
           version: v4.2.0
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
-      - name: Install the cross-compiler, a JDK and Maven
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - name: Install the cross-compiler
         run: |
           git config --global --add safe.directory "$PWD"
           apt-get update
-          apt-get install --yes --no-install-recommends crossbuild-essential-arm64 maven openjdk-17-jdk-headless python3-pip
+          apt-get install --yes --no-install-recommends crossbuild-essential-arm64
           rustup target add aarch64-unknown-linux-gnu
       - name: Make the release
         run: |
