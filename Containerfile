@@ -1,5 +1,5 @@
 # The image, for those who have a container engine; scripts/release makes one with the same contents without.
-FROM rust:1.95.0-bookworm AS build
+FROM rust:1.100.1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends python3
 WORKDIR /src
 COPY . .

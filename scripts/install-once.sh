@@ -35,7 +35,7 @@ environment() {
     "$python" -m pip --python bin/python install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
-maven_plugin=org.apache.maven.plugins:maven-dependency-plugin:3.6.1
+maven_plugin=org.apache.maven.plugins:maven-dependency-plugin:3.11.0
 
 # GROUP:ARTIFACT:VERSION..., with all that they need, into lib/.
 maven_jars() {

@@ -290,9 +290,9 @@ async fn read(
     shared.store_seen.fetch_max(revision.0, Ordering::Relaxed);
     let backup = found[1].as_ref().and_then(newest_backup);
     memory.backup = backup.map(|backup| Revision(backup.revision));
-    let state = |pair: &[Option<KeyValue>]| {
+    let state = |pair: &[Option<KeyValue>; 2]| {
         let ledger = pair[0].as_ref().map(LedgerMetadata::from_key_value);
         (ledger, pair[1].is_some())
     };
-    Ok(found[2..].chunks_exact(2).map(state).collect())
+    Ok(found[2..].as_chunks::<2>().0.iter().map(state).collect())
 }

@@ -240,13 +240,11 @@ impl Broker {
 
     /// Like [`Self::services`], but authenticates the request by its headers. It serves the calls of a
     /// [`PeerTransport`](geminga_core::config::PeerTransport).
-    #[must_use]
     pub fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         self.serve_on(self.accept(), request)
     }
 
     /// Like [`Self::serve`], on a connection that this broker has accepted before.
-    #[must_use]
     pub fn serve_on(
         &self,
         accepted: geminga_core::AcceptedConnection,
@@ -256,7 +254,6 @@ impl Broker {
     }
 
     /// Like [`Self::serve_on`], by the services of a broker that may be shutting down.
-    #[must_use]
     pub fn serve_by(
         mut services: Routes,
         accepted: geminga_core::AcceptedConnection,
@@ -318,7 +315,6 @@ impl Broker {
     }
 
     /// Refuses `/metrics` to callers without the grant for it.
-    #[must_use]
     pub fn metrics_guard(&self) -> MetricsGuard {
         let handle = self.core.handle().clone();
         Box::new(move |visitor, headers| {
@@ -328,7 +324,6 @@ impl Broker {
     }
 
     /// Answers `/writable/TENANT/NS`.
-    #[must_use]
     pub fn writable_probe(&self) -> WritableProbe {
         let handle = self.core.handle().clone();
         Box::new(move |namespace| handle.is_writable(namespace))

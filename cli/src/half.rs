@@ -82,7 +82,7 @@ fn of_id(id: &str, mut failure: Failure) -> Result<Failure, Failure> {
         return Err(failure);
     }
     failure.message = format!("{id}: {}", failure.message);
-    failure.report();
+    let _exit_code = failure.report();
     Ok(Failure::said(failure.code))
 }
 

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::{
     metadata::{Fragment, Holder, fragment_of},
@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// Acks of one entry, by position in its write set, with the incarnation that gave them (W4).
-type Acks = SmallVec<[Holder; 3]>;
+type Acks = SmallVec<Holder, 3>;
 
 /// Entries that an event has confirmed, oldest first.
-pub type Confirmed = SmallVec<[EntryId; 2]>;
+pub type Confirmed = SmallVec<EntryId, 2>;
 
 /// The acks of a ledger's entries and the resulting LAC; see the module documentation.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ impl AckTracker {
     /// Registers the next entry (ids are dense, W1).
     pub fn push(&mut self) -> EntryId {
         let entry = self.next;
-        self.entries.push(smallvec![None; self.quorum.write()]);
+        self.entries.push(std::iter::repeat_n(None, self.quorum.write()).collect());
         self.next = entry.next();
         entry
     }

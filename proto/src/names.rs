@@ -84,19 +84,23 @@ macro_rules! name {
 
 name!(
     /// A tenant.
-    TenantName, "tenant"
+    TenantName,
+    "tenant"
 );
 name!(
     /// A subscription, within its topic.
-    SubscriptionName, "subscription"
+    SubscriptionName,
+    "subscription"
 );
 name!(
     /// A producer a user named.
-    ProducerName, "producer"
+    ProducerName,
+    "producer"
 );
 name!(
     /// A consumer within its subscription.
-    ConsumerName, "consumer"
+    ConsumerName,
+    "consumer"
 );
 
 /// `tenant/namespace`.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
 /// A cloneable source of random numbers. Clones share one stream, so that a run with a seed is one run.
 #[derive(Clone, Debug)]

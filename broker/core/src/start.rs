@@ -493,7 +493,6 @@ impl BrokerCore {
     }
 
     /// Yields true when the broker steps aside, and false when it returns.
-    #[must_use]
     pub fn steps_aside(&self) -> BoxStream<'static, bool> {
         let changes = stream::unfold(self.handle.shared.ownership.cut_off(), |mut cut_off| async {
             cut_off.changed().await.ok()?;
@@ -511,7 +510,6 @@ impl BrokerCore {
     /// Stops the broker gracefully. It hands its bundles to other brokers (clients are redirected, and see no error), then asks the
     /// remaining streams to reconnect. Both must finish within `grace`. Then it closes its segments cleanly and releases its lease,
     /// so that the next owner needs no recovery and no wait.
-    #[must_use]
     pub fn shutdown(self, grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (shared, deadline) = (&self.handle.shared, Instant::now() + grace);

@@ -16,7 +16,7 @@ pub struct RunMap<T> {
 pub type Run<T> = (u64, u64, T);
 
 /// The runs that one change touches. They are seldom more than three.
-pub(crate) type Runs<T> = SmallVec<[Run<T>; 3]>;
+pub(crate) type Runs<T> = SmallVec<Run<T>, 3>;
 
 impl<T> Default for RunMap<T> {
     fn default() -> Self {

@@ -59,7 +59,7 @@ impl Aborts {
         };
         self.is_used = true;
         let mut end = 0_u64;
-        for run in stored.older_runs.chunks_exact(2) {
+        for run in stored.older_runs.as_chunks::<2>().0 {
             let first = end.saturating_add(run[0]);
             end = first.saturating_add(run[1]);
             self.older.insert(first, end, ());

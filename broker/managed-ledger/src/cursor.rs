@@ -488,7 +488,7 @@ impl Cursor {
                 if let Some(up_to) = acked.up_to {
                     self.settle_below(up_to.saturating_add(1));
                 }
-                for run in acked.ranges.chunks_exact(2) {
+                for run in acked.ranges.as_chunks::<2>().0 {
                     self.settle_run(run[0], run[1].saturating_add(1));
                 }
                 if acked.commit.is_some() {

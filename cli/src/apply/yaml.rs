@@ -28,7 +28,8 @@ pub(crate) fn documents(text: &str) -> Result<Vec<Node>, String> {
     let options = serde_saphyr::options! {
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
-        underscored_numbers_as_strings: true,
+        allow_numeric_underscores: false,
+        lowercase_radix_prefixes_only: true,
     };
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let line =
@@ -117,6 +118,15 @@ impl<'de> Visitor<'de> for ContentVisitor {
 
     visit_scalars!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str);
 
+    // JSON has no such numbers, and a float would lose digits.
+    fn visit_i128<E>(self, value: i128) -> Result<Content, E> {
+        Ok(Content::Scalar(value.to_string().into()))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Content, E> {
+        Ok(Content::Scalar(value.to_string().into()))
+    }
+
     fn visit_unit<E>(self) -> Result<Content, E> {
         Ok(Content::Scalar(Value::Null))
     }
@@ -133,5 +143,21 @@ impl<'de> Visitor<'de> for ContentVisitor {
             fields.push((name.value, Node { line: name.referenced.line(), ..node }));
         }
         Ok(Content::Object(fields))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_scalar_that_a_number_would_change_stays_text() {
+        let huge = "18446744073709551616";
+        for text in ["NO", "007", "2024_01", "0B1", "0X1F", huge, &format!("-{huge}")] {
+            let read = documents(&format!("key: {text}")).expect(text);
+            assert_eq!(read[0].value(), json!({"key": text}));
+        }
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use geminga_proto::ids::{EntryId, Incarnation, Slot};
 use geminga_runtime::random::Random;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{
@@ -113,7 +113,7 @@ struct InFlight {
     pushed_at: Instant,
     confirmed_at: Option<Instant>,
     /// By position in the write set.
-    copies: SmallVec<[Copy; 3]>,
+    copies: SmallVec<Copy, 3>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -237,7 +237,7 @@ impl WriterCore {
         let bytes = entry.encoded_len();
         let quorum = self.metadata.value.quorum;
         self.held_bytes += bytes;
-        let copies = smallvec![Copy::GivenUp; quorum.write()];
+        let copies = std::iter::repeat_n(Copy::GivenUp, quorum.write()).collect();
         self.in_flight.push(InFlight { entry, bytes, pushed_at: now, confirmed_at: None, copies });
         for slot in quorum.write_set(id) {
             self.dispatch(id, slot);

@@ -76,7 +76,7 @@ impl ClientMemory {
             let others = taken - set_aside;
             (bytes <= set_aside || self.fits(others, own, bytes)).then_some(others + bytes)
         };
-        self.taken.fetch_update(SeqCst, SeqCst, claim).is_ok()
+        self.taken.try_update(SeqCst, SeqCst, claim).is_ok()
     }
 
     /// Whether a writer that holds `own` may take `bytes` while `taken` are in use in total. If nothing is in use, any size fits:

@@ -81,7 +81,7 @@ impl Slowness {
     }
 
     fn judge(&mut self, now: Instant) -> Option<usize> {
-        let p99: SmallVec<[Option<Duration>; 5]> =
+        let p99: SmallVec<Option<Duration>, 5> =
             self.slots.iter().map(|(window, _)| window.p99()).collect();
         self.ends = now + WINDOW;
         let mut turned = None;

@@ -91,7 +91,7 @@ impl KeySnapshot {
         start: Bound<&Key>,
     ) -> Result<impl Iterator<Item = Result<KeyValue, StorageError>>, StorageError> {
         let bounds: (Bound<&[u8]>, Bound<&[u8]>) = (start.map(|key| &key.0[..]), Bound::Unbounded);
-        Ok(self.0.range::<&[u8]>(bounds)?.map(|item| {
+        Ok(self.0.range(bounds)?.map(|item| {
             let (key, record) = item?;
             decode(Key(Bytes::copy_from_slice(key.value())), record.value())
         }))

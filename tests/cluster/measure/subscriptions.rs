@@ -14,7 +14,7 @@ use geminga_client::{
     Client, Consumer, Message, QueueSettings, Record, Start, SubscriptionName, topic_name,
 };
 use geminga_proto::v1::{HeldBy, SubscriptionSettings, SubscriptionType};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

@@ -11,7 +11,7 @@ use std::{
 use futures::StreamExt;
 use geminga_client::{Message, Start, topic_name};
 use geminga_harness::{self as harness, Cluster, ClusterSpec, S3, eventually};
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},

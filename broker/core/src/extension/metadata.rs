@@ -136,7 +136,6 @@ impl CoreAccess {
     }
 
     /// The number of a topic's segments, at once and after each change of the topic. It never ends.
-    #[must_use]
     pub fn segment_counts(&self, id: TopicId) -> BoxStream<'static, u32> {
         let (cache, changed) = (self.0.shared.metadata_cache.clone(), Arc::new(Notify::new()));
         let following = cache.follow_topic(id, &changed);

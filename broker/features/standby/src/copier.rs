@@ -71,14 +71,12 @@ impl StandbyService {
     }
 
     /// Waits for the memory of a source's response. All mirrors together count as one tenant. Cancel-safe.
-    #[must_use]
     pub fn reserve_copy_bytes(&self, bytes: u64) -> BoxFuture<'static, SharePermit> {
         let tenant = self.core.shares.of_protocol("mirror");
         Box::pin(async move { tenant.take(ResourcePool::PublishBytes, bytes).await })
     }
 
     /// The same for memory that is held while other responses are awaited. It has its own tenant, so it never keeps those out.
-    #[must_use]
     pub fn reserve_round_bytes(&self, bytes: u64) -> BoxFuture<'static, SharePermit> {
         let tenant = self.core.shares.of_protocol("mirror-rounds");
         Box::pin(async move { tenant.take(ResourcePool::PublishBytes, bytes).await })

@@ -65,7 +65,7 @@ impl Ownership {
         let (listings, mut learned) = (Listings::default(), Learned::default());
         let parts = &self.inner.parts;
         parts.tasks.spawn("listings", listings.clone().follow(parts.store.clone()));
-        for turn in 1_u64.. {
+        for turn in 1..=u64::MAX {
             sleep(INTERVAL).await;
             if !parts.lease_status.confirmed() {
                 continue;

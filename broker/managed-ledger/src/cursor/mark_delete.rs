@@ -97,7 +97,7 @@ impl MarkDelete {
     #[must_use]
     pub(crate) fn decode(next: u64, encoded: &[u64]) -> Self {
         let mut decoded = Self::new(next);
-        decoded.settle_all(encoded.chunks_exact(2).scan(next, |at, pair| {
+        decoded.settle_all(encoded.as_chunks::<2>().0.iter().scan(next, |at, pair| {
             let first = at.checked_add(pair[0])?;
             *at = first.checked_add(pair[1])?;
             Some((first, *at))

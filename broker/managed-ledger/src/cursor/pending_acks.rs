@@ -117,7 +117,7 @@ impl PendingAcks {
         for acked in &record.acked {
             let (consumer, name, attempt) = (acked.consumer, acked.name.clone(), acked.attempt);
             let delivered = Arc::new(Delivered { consumer, name, attempt });
-            let ranges = acked.ranges.chunks_exact(2);
+            let ranges = acked.ranges.as_chunks::<2>().0.iter();
             for (first, end) in ranges.flat_map(|run| open(run[0], run[1].saturating_add(1))) {
                 self.forget(first, end);
                 self.txn_of.insert(first, end, txn);

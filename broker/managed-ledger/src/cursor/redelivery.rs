@@ -189,7 +189,7 @@ impl RedeliveryState {
             self.leases.clear();
         }
         for lease in &record.leases {
-            for range in lease.ranges.chunks_exact(2) {
+            for range in lease.ranges.as_chunks::<2>().0 {
                 self.lease(&open(range[0], range[1].saturating_add(1)), lease);
             }
         }

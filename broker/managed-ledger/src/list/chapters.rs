@@ -168,8 +168,8 @@ impl List {
             let from = begin + stay(&self.data[..begin]);
             let until = end.saturating_sub(stay(&self.data[end..]));
             let mut first = from;
-            for at in from..until {
-                if !may_go_in(&self.data[at]) {
+            for (at, row) in self.data.iter().enumerate().take(until).skip(from) {
+                if !may_go_in(row) {
                     first = at + 1;
                 }
                 if at + 1 - first == size {

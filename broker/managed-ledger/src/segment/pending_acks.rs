@@ -60,7 +60,9 @@ impl SegmentTask {
             cursor.pending_acks().within(0, u64::MAX).for_each(|run| pending.insert(run.0, run.1));
         }
         let in_flight = self.settling.acks_in_flight().filter(|ack| ack.subscription == id.0);
-        for run in in_flight.flat_map(|ack| &ack.acked).flat_map(|one| one.ranges.chunks_exact(2)) {
+        for run in
+            in_flight.flat_map(|ack| &ack.acked).flat_map(|one| one.ranges.as_chunks::<2>().0)
+        {
             pending.insert(run[0], run[1] + 1);
         }
         if pending.is_empty() {

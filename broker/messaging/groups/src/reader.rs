@@ -636,7 +636,6 @@ impl ReadableSegment<'_> {
     }
 
     /// Resolves when an end is beyond `seen`, or the segment is no longer served here. The segment stays loaded until then.
-    #[must_use]
     pub fn moved(&self, seen: LogEnds) -> BoxFuture<'static, ()> {
         let segment = Arc::clone(&self.segment);
         Box::pin(async move {

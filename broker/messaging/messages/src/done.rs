@@ -110,7 +110,7 @@ impl Settler<'_> {
                 .into_iter()
                 .map(|(alike, messages)| self.settle(alike, messages));
             let ended: Vec<_> = stream::iter(settles).buffer_unordered(CONCURRENT).collect().await;
-            for ((alike, messages), refusal) in ended.into_iter().filter_map(Result::err) {
+            for ((alike, messages), refusal) in ended.into_iter().flatten() {
                 if matches!(refusal.reason, Reason::InvalidHandle | Reason::TxnConflict)
                     && messages.len() > 1
                 {
@@ -123,11 +123,8 @@ impl Settler<'_> {
         refused
     }
 
-    async fn settle(
-        &self,
-        alike: Alike,
-        messages: Vec<(usize, u64)>,
-    ) -> Result<(), (Group, Refusal)> {
+    /// Returns the messages if they are refused, with the reason.
+    async fn settle(&self, alike: Alike, messages: Vec<(usize, u64)>) -> Option<(Group, Refusal)> {
         let request = SettleRequest {
             topic: self.of.0.name.to_string(),
             segment: alike.segment,
@@ -143,7 +140,7 @@ impl Settler<'_> {
         let settled = settle_admitted(&self.shared.subscriptions, self.connection, of, request);
         let late = |_| Err(Refusal::new(Reason::DeadlineExceeded, "the request timed out"));
         let settled = timeout_at(self.deadline, settled).await.unwrap_or_else(late);
-        settled.map(drop).map_err(|refusal| ((alike, messages), refusal))
+        settled.err().map(|refusal| ((alike, messages), refusal))
     }
 }
 

@@ -93,7 +93,6 @@ pub fn routes(core: &CoreHandle, features: &GrpcServices, routes: Routes) -> (Ro
 }
 
 /// Serves `routes` on the connections. After `closing`, each connection ends once its last response is sent.
-#[must_use]
 pub fn serve(
     core: &CoreHandle,
     features: GrpcServices,

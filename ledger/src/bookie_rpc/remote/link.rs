@@ -40,7 +40,7 @@ impl Peer {
         let (bytes, bytes_max) = (charge(request), self.shared.config.bytes_max);
         let limit = bytes_max - if matches!(request, Request::Add(_)) { bytes_max / 16 } else { 0 };
         let add = |held: usize| (held == 0 || held + bytes <= limit).then_some(held + bytes);
-        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 }
 

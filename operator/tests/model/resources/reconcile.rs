@@ -190,7 +190,7 @@ impl World {
             }
             Action::Delete { resource, last_try } => match server.delete(resource) {
                 Ok(deleted) => self.check_deletion(object, &deleted, run)?,
-                Err(refusal) => return Ok(Some(refusal).filter(|_| !last_try)),
+                Err(refusal) => return Ok((!last_try).then_some(refusal)),
             },
             other => panic!("no spec of the model asks for this: {other}"),
         }

@@ -8,7 +8,7 @@ use geminga_client::{
     Client, Consumer, Message, Record, Start, SubscriptionName, SubscriptionSettings,
     SubscriptionType, topic_name,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::time::timeout;
 
 use super::{

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The runs that one settle applies to, in order.
-pub(crate) type FoundRuns = SmallVec<[StateRun; 2]>;
+pub(crate) type FoundRuns = SmallVec<StateRun, 2>;
 
 /// A read-only view that finds the messages of a settle or a claim, or the reason to refuse it.
 pub(crate) struct HandleChecker<'a, B> {

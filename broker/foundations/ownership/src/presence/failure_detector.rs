@@ -97,7 +97,6 @@ impl FailureDetector {
     }
 
     /// This broker's greeting, and then its heartbeats until it gives up its lease.
-    #[must_use]
     pub fn heartbeats(&self) -> BoxStream<'static, PresenceReply> {
         let (mut heartbeats, mut lease) = (self.heartbeat.subscribe(), self.parts.lease.watch());
         heartbeats.mark_changed();

@@ -20,7 +20,6 @@ const FRAME_BYTES_MAX: usize = 16 * 1024;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Refuses the first request of a connection that begins with a zero, as a frame's length does. Anything else gets no answer.
-#[must_use]
 pub fn refuse_remoting(mut socket: ClientSocket) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         if let Ok(Ok(())) = timeout(DEADLINE, refuse(&mut socket)).await {

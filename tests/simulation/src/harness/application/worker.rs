@@ -36,7 +36,7 @@ pub(super) async fn run(scene: Arc<Scene>, subscription: usize, number: usize) {
     let plan = &scene.plan.subscriptions[subscription];
     let slot = super::FIRST_WORKER_SLOT + (subscription * WORKERS_MAX + number) as u64;
     let mut start_ms = plan.workers[number].start_ms;
-    for generation in 0.. {
+    for generation in 0..=u64::MAX {
         scene.turn(slot, start_ms).await;
         let generation = if plan.stable_names { 0 } else { generation };
         let stops = &plan.workers[number].stops;

@@ -229,7 +229,7 @@ impl OffsetStates {
                 self.leases.insert((until, s, e));
             }
         }
-        before.retain(|run| {
+        before.retain_mut(|run| {
             (run.0, run.1) = (run.0.max(start), run.1.min(end));
             run.0 < run.1
         });

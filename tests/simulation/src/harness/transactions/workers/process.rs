@@ -69,7 +69,7 @@ impl Style {
 /// Runs one process after the other, until it is dropped.
 pub(super) async fn run(mut client: Client, run: Arc<Run>, style: Style) {
     client.is_steady = true;
-    for generation in 0_u64.. {
+    for generation in 0..=u64::MAX {
         let open = OpenWork {
             topic: full_name(INPUT),
             subscription: SUBSCRIPTION.to_owned(),
