@@ -223,7 +223,6 @@ metadata:
     app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true
   # Members must find each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
