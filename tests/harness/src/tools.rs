@@ -16,7 +16,7 @@ pub fn executable() -> &'static Path {
             return named.into();
         }
         let test = env::current_exe().expect("the test's path");
-        let profile = test.ancestors().nth(2).expect("a test is in PROFILE/deps");
+        let profile = test.ancestors().nth(5).expect("a test is in PROFILE/build/PACKAGE/HASH/out");
         // The executable that cargo builds for a test has the features of dev-dependencies. Benchmarks replace it by what ships.
         if profile.ends_with("release") {
             let built = Command::new(env!("CARGO")).arg("ship").status().expect("cargo runs");
