@@ -121,9 +121,9 @@ test('strict publishing is shown, and turned off and on', async ({ page, server 
   const topic = await server.topic('public/default/strict');
   await page.goto(server.page(`/topics/${topic}/policies`));
   const section = page.getByRole('region', { name: 'Strict publishing' });
-  await change(page, 'Turn strict publishing off');
+  await change(page, 'Turn off strict publishing');
   await expect(section).toContainText('Off: ');
-  await change(page, 'Turn strict publishing on');
+  await change(page, 'Turn on strict publishing');
   await expect(section).toContainText('On: ');
 });
 

@@ -16,7 +16,7 @@ export function StrictPublish({ topic, rights }: { topic: Topic; rights: Rights 
     return `Turned strict publishing ${next}.`;
   }
   const change = (
-    <Change label={`Turn ${next}`} title={`Turn strict publishing ${next}`} small run={toggle}>
+    <Change label={`Turn ${next}`} title={`Turn ${next} strict publishing`} small run={toggle}>
       <p>Afterwards, the topic’s {meaning(!isStrict)}</p>
       {!isStrict && <p>If the topic is compacted, first make its producers delete with null, and compact it.</p>}
     </Change>
