@@ -44,6 +44,10 @@ class Credentials:
                 ca, cert, key = (_for_openssl(one, stack) for one in (self.ca_file, self.cert_file, self.key_file))
                 if ca is not None:
                     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(ca)
+                elif self.ca_file is not None:
+                    # Unlike a key, certificates can be passed as text, which must not be empty.
+                    text = read_pem(self.ca_file).decode("ascii", "ignore") + "\n"
+                    ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
                 if cert is not None and key is not None:
                     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert, key, password="")
         except Unavailable as error:
