@@ -8,11 +8,13 @@ use std::{
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm, date_time_ymd,
 };
 
 use crate::{clock::Timestamp, reread::FileError, secret::Secret};
 
+/// Every TLS 1.3 client must support this curve.
+const KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 const CA_VALID: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 /// Certificates begin so much earlier, for clocks that are behind.
 const EARLY: Duration = Duration::from_secs(60);
@@ -50,7 +52,7 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError`].
     pub fn generate() -> Result<Self, AuthorityError> {
-        Ok(Self(KeyPair::generate()?))
+        Ok(Self(KeyPair::generate_for(KEY_ALGORITHM)?))
     }
 
     /// One that was generated earlier.
@@ -132,7 +134,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let certificate =
             params.signed_by(&key, &Issuer::new(self.params(begin.0), &self.0))?.pem();
         Ok(Issued { certificate, key: Secret::new(key.serialize_pem()) })
@@ -161,4 +163,15 @@ fn params(name: &str, (now, early): (Timestamp, Duration), valid: Duration) -> C
         .push(DnType::CommonName, name.chars().take(COMMON_NAME_MAX).collect::<String>());
     (params.not_before, params.not_after) = (now - early, now + valid);
     params
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_on_the_curve_that_every_client_supports() {
+        let authority = Authority::generate().expect("generated");
+        assert_eq!(authority.0.algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
 }

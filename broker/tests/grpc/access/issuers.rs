@@ -28,7 +28,11 @@ impl Key {
         Self(
             id,
             Algorithm::ES256,
-            EncodingKey::from_ec_der(&rcgen::KeyPair::generate().expect("made").serialize_der()),
+            EncodingKey::from_ec_der(
+                &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                    .expect("made")
+                    .serialize_der(),
+            ),
         )
     }
 

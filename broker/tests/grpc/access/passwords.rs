@@ -174,8 +174,10 @@ async fn a_key_pair_is_verified_by_its_signature() {
 
 #[tokio::test]
 async fn a_token_of_pulsar_needs_only_a_subject_and_a_configured_key() {
-    let (directory, pair) =
-        (tempfile::tempdir().expect("made"), rcgen::KeyPair::generate().expect("made"));
+    let (directory, pair) = (
+        tempfile::tempdir().expect("made"),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made"),
+    );
     let [secret_file, public_file] = ["secret", "public"].map(|file| directory.path().join(file));
     fs::write(&secret_file, [0xfe; 64]).expect("written");
     fs::write(&public_file, pair.subject_public_key_info()).expect("written");
