@@ -296,7 +296,9 @@ impl ColdStorage {
                     let modified_ms = meta.last_modified.timestamp_millis().max(0) as u64;
                     each(Found { name: format!("{prefix}/{rest}"), rest, modified_ms });
                 }
-                Ok(Some(Err(error))) => return Err(Failed::of(&error).into_error(prefix)),
+                Ok(Some(Err(error))) => {
+                    return Err(Failed::of(&error).of_listing().into_error(prefix));
+                }
                 Err(_) => return Err(Failed::Later("no answer in time".into()).into_error(prefix)),
             }
         }
@@ -308,10 +310,7 @@ impl ColdStorage {
         let (store, path) = (self.client().store, self.path(prefix));
         let list = || store.list_with_delimiter(Some(&path));
         let listed = self.retry(prefix, self.config.tries, list).await;
-        let listed = match listed {
-            Err(Failed::NotThere) => return Ok(Vec::new()),
-            listed => listed.map_err(|failed| failed.into_error(prefix))?,
-        };
+        let listed = listed.map_err(|failed| failed.of_listing().into_error(prefix))?;
         let last = |folder: &Path| folder.parts().next_back().map(|part| part.as_ref().to_owned());
         Ok(listed.common_prefixes.iter().filter_map(last).collect())
     }
@@ -391,6 +390,14 @@ impl Failed {
             | StoreError::UnknownConfigurationKey { .. } => Self::Never(error.to_string()),
             _ if is_refusal(error) => Self::Never(error.to_string()),
             _ => Self::Later(error.to_string()),
+        }
+    }
+
+    /// A prefix without objects has an empty listing, so "not found" means the bucket.
+    fn of_listing(self) -> Self {
+        match self {
+            Self::NotThere => Self::Never("the bucket does not exist (404 Not Found)".to_owned()),
+            other => other,
         }
     }
 

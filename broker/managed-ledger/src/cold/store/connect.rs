@@ -149,6 +149,8 @@ fn connect_s3(bucket: &str, client: ClientOptions, files: &Files) -> object_stor
 fn connect_gcs(bucket: &str, client: ClientOptions, files: &Files) -> object_store::Result<Client> {
     // It also reads a variable without the prefix, as does Azure's.
     let builder = GoogleCloudStorageBuilder::from_env().with_client_options(client);
+    // Objects are deleted one at a time, and a batch would need the JSON API beside the XML API.
+    let builder = builder.with_disable_bulk_delete(true);
     let builder = configure(builder, GoogleCloudStorageBuilder::with_config, "GOOGLE_", files);
     let store = builder.with_bucket_name(bucket).with_retry(no_retry()).build()?;
     Ok(Client::with_parts(Arc::new(store)))

@@ -263,8 +263,10 @@ async fn a_listing_with_a_wrong_key_or_bucket_is_refused_and_not_to_be_tried_aga
     let wrong_key = s3_server::at(&server).with_secret_access_key("mistyped");
     for (builder, bucket) in [(wrong_key, s3_server::BUCKET), (s3_server::at(&server), "clod")] {
         let store = Arc::new(connect::s3(builder, bucket).expect("a store"));
-        let listed = ColdStorage::over(store, "", "", config()).folders("").await;
-        assert!(matches!(listed, Err(ColdError::Refused { .. })), "{listed:?}");
+        let cold = ColdStorage::over(store, "", "", config());
+        for listed in [cold.folders("").await.map(drop), cold.list("a", drop).await] {
+            assert!(matches!(listed, Err(ColdError::Refused { .. })), "{listed:?}");
+        }
     }
     tasks.abort();
 }
