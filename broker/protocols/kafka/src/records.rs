@@ -64,7 +64,7 @@ pub(super) async fn check(rules: RuleCheck, payload: &Bytes) -> Result<Checked, 
     Ok(Checked { rules, traceparent, contested_schema_id })
 }
 
-/// What was inflated is freed when this returns: no budget counts it.
+/// No budget counts the decompressed bytes, which are freed when this returns.
 fn inspect(mut rules: RuleCheck, payload: &Bytes, bytes_max: usize) -> Result<Inspected, Unfit> {
     let mut trace: Option<TraceContext> = None;
     let mut contested_schema_id = None;

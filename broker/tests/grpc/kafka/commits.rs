@@ -43,6 +43,21 @@ async fn commit_all(wire: &mut Wire, base: i64) {
     assert_eq!(codes(wire.ask(committing(base)).await.topics), [Code::NONE; 100]);
 }
 
+/// The first commit loads all partitions. As Kafka's clients do, this repeats it while they are loading.
+async fn commit_while_loading(cluster: &Cluster) {
+    eventually("the partitions are loaded", async || {
+        let mut wire = Wire::to(cluster.broker()).await;
+        let mut errors = codes(wire.ask(committing(0)).await.topics);
+        errors.retain(|code| *code != Code::NONE);
+        assert!(
+            errors.iter().all(|code| *code == Code::COORDINATOR_LOAD_IN_PROGRESS),
+            "{errors:?}"
+        );
+        errors.is_empty()
+    })
+    .await;
+}
+
 async fn fetch_all(wire: &mut Wire) -> Vec<i64> {
     let topic = |name: &str| TopicIndexes {
         name: name.into(),
@@ -61,7 +76,7 @@ async fn first_commit(pair: &Pair) -> Wire {
     for topic in TOPICS {
         assert_eq!(wire.create(topic, PARTITIONS, &[]).await, Code::NONE);
     }
-    commit_all(&mut wire, 0).await;
+    commit_while_loading(&pair.cluster).await;
     wire
 }
 
@@ -128,7 +143,7 @@ async fn an_unchanged_commit_writes_if_the_store_does_not_show_the_lease_of_its_
     for topic in TOPICS {
         assert_eq!(wire.create(topic, PARTITIONS, &[]).await, Code::NONE);
     }
-    commit_all(&mut wire, 0).await;
+    commit_while_loading(&cluster).await;
     // The broker does not notice this, so its claims stay confirmed.
     let key = keys::broker("broker-0");
     let found = cluster.store.get(&key).await.expect("read").1.expect("registered");

@@ -90,7 +90,11 @@ impl Tree {
 
 /// OffsetDelete shares a structure with OffsetFetch: on the wire a structure of one index is that index.
 fn other_name(ours: &str) -> &str {
-    if ours == "partition_indexes" { "partitions" } else { ours }
+    match ours {
+        "partition_indexes" => "partitions",
+        "generation_id" => "generation_id_or_member_epoch",
+        _ => ours,
+    }
 }
 
 fn until<'a>(rest: &mut &'a str, signs: &[char]) -> &'a str {
