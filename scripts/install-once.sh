@@ -26,23 +26,29 @@ install_once() {
 
 python_version=$(readlink -f "$(dirname "${BASH_SOURCE[0]}")/../.python-version")
 
+# Prints the interpreter that environments are made of. A version manager follows .python-version only inside the checkout.
+checkout_python() (cd "${python_version%/*}" && "${PYTHON:-python3}" -c 'import sys; print(sys.executable)')
+
 # A Python environment in the present directory, with what these arguments of `pip install` name.
 environment() {
     local python
-    # A version manager follows .python-version only inside the checkout.
-    python=${PYTHON:-$(cd "${python_version%/*}" && python3 -c 'import sys; print(sys.executable)')}
+    python=$(checkout_python)
     "$python" -m venv --without-pip .
     "$python" -m pip --python bin/python install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
 maven_plugin=org.apache.maven.plugins:maven-dependency-plugin:3.11.0
 
-# GROUP:ARTIFACT:VERSION..., with all that they need, into lib/.
+# GROUP:ARTIFACT:VERSION..., with all that they need but the GROUP:ARTIFACT... in $excluded, into lib/.
 maven_jars() {
-    local coordinates group artifact release wanted=
+    local coordinates group artifact release wanted='' exclusions=''
+    for coordinates in ${excluded:-}; do
+        exclusions+="<exclusion><groupId>${coordinates%:*}</groupId><artifactId>${coordinates#*:}</artifactId></exclusion>"
+    done
     for coordinates; do
         IFS=: read -r group artifact release <<<"$coordinates"
-        wanted+="<dependency><groupId>$group</groupId><artifactId>$artifact</artifactId><version>$release</version></dependency>"
+        wanted+="<dependency><groupId>$group</groupId><artifactId>$artifact</artifactId><version>$release</version>"
+        wanted+="<exclusions>$exclusions</exclusions></dependency>"
     done
     cat >pom.xml <<POM
 <project>
@@ -54,5 +60,8 @@ POM
     mvn --batch-mode --quiet "$maven_plugin:copy-dependencies" -DincludeScope=runtime -DoutputDirectory=lib
 }
 
-# A version that changes with these files, and with Python's.
-pins() { cat "$python_version" "$@" | sha256sum | cut -c1-16; }
+# A version that changes with these files.
+pins() { cat "$@" | sha256sum | cut -c1-16; }
+
+# The same for a Python environment, which also changes with Python's version.
+python_pins() { pins "$python_version" "$@"; }
