@@ -6,7 +6,7 @@ use geminga_proto::{
     admin::v1 as pb,
 };
 
-use super::{AdminServer, ServerError};
+use super::{ServerError, admin::AdminServer};
 
 /// The users of one cluster.
 #[async_trait]
