@@ -1,8 +1,7 @@
 //! The promises of Geminga as rows of one table, each run against both shapes: the standalone, and a cluster of real parts.
 //!
 //! `cargo test` runs all rows in the standalone; `cargo conformance` runs them in the cluster as well. The guarantees are in
-//! docs/reference/guarantees.md and the results in docs/internals/tests.md, which `UPDATE_DOCS=1` rewrites.
-//! `ROWS=text` runs only the rows whose promise or name has the text, and leaves the page alone.
+//! docs/reference/guarantees.md. `ROWS=text` runs only the rows whose promise or name has the text.
 //!
 //! The rows with a Kafka client need Go, so only `cargo conformance` runs them; `KAFKA_CLIENT_LOG=1` shows what that client does.
 //! Those with a Pulsar client need Python as well, and have `PULSAR_CLIENT_LOG=1`. Those with an AMQP client need the same.
@@ -21,11 +20,11 @@ mod amqp;
 mod client;
 mod consumer;
 mod driver;
+mod guarantees;
 mod http;
 mod judge;
 mod kafka;
 mod message;
-mod page;
 mod producer;
 mod pulsar;
 mod rows;

@@ -5,10 +5,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 use futures::{StreamExt, stream};
 use tokio::{runtime::Builder, task::LocalSet};
 
-use crate::{
-    page,
-    world::{Setup, Shape, World},
-};
+use crate::world::{Setup, Shape, World};
 
 /// The scenario of a row; it panics if the promise does not hold.
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
@@ -33,18 +30,15 @@ const CALM_AT_A_TIME: usize = 8;
 /// Rows with processes of their own that run at a time.
 const HARM_AT_A_TIME: usize = 3;
 
-/// Runs these rows, updates or compares the page, and fails if a row did not pass.
+/// Runs these rows, and fails if a row did not pass.
 ///
 /// # Panics
 /// With the rows that failed.
 pub(crate) async fn all_rows(shape: Shape, rows: Vec<Row>) {
-    let wanted = std::env::var("ROWS").ok();
+    let wanted = std::env::var("ROWS").unwrap_or_default();
     let rows: Vec<Row> = rows
         .into_iter()
-        .filter(|row| {
-            let text = wanted.as_deref().unwrap_or_default();
-            row.promise.contains(text) || row.name.contains(text)
-        })
+        .filter(|row| row.promise.contains(&wanted) || row.name.contains(&wanted))
         .collect();
     let results = run(shape, &rows).await;
     let failed: Vec<&str> = rows
@@ -54,13 +48,7 @@ pub(crate) async fn all_rows(shape: Shape, rows: Vec<Row>) {
         .map(|(row, _)| row.name)
         .collect();
     eprintln!("{shape:?}: {} rows passed of {}", rows.len() - failed.len(), rows.len());
-    if wanted.is_none() && page::is_to_be_written() {
-        page::write(shape, &rows, &results);
-    }
     assert!(failed.is_empty(), "{} of {} rows failed: {failed:#?}", failed.len(), rows.len());
-    if wanted.is_none() {
-        page::compare(shape, &rows, &results);
-    }
 }
 
 async fn run(shape: Shape, rows: &[Row]) -> Vec<bool> {

@@ -1,7 +1,6 @@
 //! One suite for every SDK: each row runs in each language, through the language's driver (README.md).
 //!
-//! `cargo test` runs the Rust SDK's rows that need nothing else; `cargo sdks` runs all. The results are in docs/internals/tests.md;
-//! `UPDATE_DOCS=1` writes them anew.
+//! `cargo test` runs the Rust SDK's rows that need nothing else; `cargo sdks` runs all.
 
 #![allow(
     clippy::disallowed_methods,
@@ -10,7 +9,6 @@
 )]
 
 mod language;
-mod page;
 mod queues;
 mod rows;
 mod rust;
@@ -24,7 +22,7 @@ use geminga_harness as harness;
 use libtest_mimic::{Arguments, Trial};
 use tokio::sync::Semaphore;
 
-use crate::{language::Language, page::Marks, rows::Against};
+use crate::{language::Language, rows::Against};
 
 /// Rows wait far more than they compute.
 const ROWS_AT_ONCE: usize = 6;
@@ -43,18 +41,15 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     let threads = *arguments.test_threads.get_or_insert(ROWS_AT_ONCE);
     let slots = Arc::new(Semaphore::new(threads.max(ROWS_AT_ONCE)));
-    let marks = Arc::new(Marks::default());
     let mut trials = Vec::new();
     // From the end, where the longest rows stand.
     for row in rows::table().into_iter().rev() {
         let weight = if row.against == Against::Cluster { ROWS_PER_CLUSTER } else { 1 };
         for language in Language::ALL.into_iter().filter(|language| row.runs_in(*language)) {
-            let (marks, slots) = (Arc::clone(&marks), Arc::clone(&slots));
+            let slots = Arc::clone(&slots);
             let trial = Trial::test(format!("{}::{}", language.name(), row.name), move || {
                 let _permit = runtime().block_on(slots.acquire_many(weight))?;
-                marks.set(row.name, language, false);
                 runtime().block_on((row.play)(language));
-                marks.set(row.name, language, true);
                 Ok(())
             });
             let is_long = language != Language::Rust || row.against == Against::Cluster;
@@ -87,12 +82,7 @@ fn main() -> ExitCode {
     trials.push(Trial::test("rust::a_processor_and_a_table_skip_aborted_messages", || {
         Ok(runtime().block_on(transform::a_processor_and_a_table_skip_aborted_messages())?)
     }));
-    let conclusion = libtest_mimic::run(&arguments, trials);
-    if arguments.list {
-        return ExitCode::SUCCESS;
-    }
-    let is_current = marks.bring_to_page();
-    if is_current { conclusion.exit_code() } else { ExitCode::FAILURE }
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 fn runtime() -> tokio::runtime::Runtime {

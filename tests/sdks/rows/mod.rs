@@ -41,16 +41,6 @@ pub(crate) enum Against {
     Cluster,
 }
 
-impl Against {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Script => "script",
-            Self::Standalone => "standalone",
-            Self::Cluster => "cluster",
-        }
-    }
-}
-
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
