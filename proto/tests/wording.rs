@@ -66,6 +66,16 @@ const SEARCHED: &[(&str, &str)] = &[
     ("partition", "concepts.md"),
 ];
 
+/// The parts of the manual that may link to its internals: the internals themselves, the index, the
+/// pages for authors of client libraries, and the measurements, which cite their profiles.
+const MAY_LINK_TO_INTERNALS: &[&str] = &[
+    "docs/internals",
+    "docs/README.md",
+    "docs/clients/grpc.md",
+    "docs/clients/workers.md",
+    "docs/reference/performance.md",
+];
+
 /// Stored samples, generated stubs, other people's definitions, and this file.
 const SKIPPED: &[&str] = &[
     "tests/data",
@@ -185,24 +195,50 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
     })
 }
 
+/// The targets of a page's relative links, each with the number of its line.
+fn links(page: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    for (number, line, _) in page_lines(page).filter(|(_, _, is_text)| *is_text) {
+        let unquoted: String = line.split('`').step_by(2).collect();
+        let targets = unquoted.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for target in targets.filter(|target| !target.contains("://")) {
+            found.push((number, target.to_owned()));
+        }
+    }
+    found
+}
+
 #[test]
 fn links_lead_to_files_and_headings() {
     let mut broken = Vec::new();
     for (path, page) in files(&["md"]) {
         let own = Path::new(ROOT).join(&path);
-        for (number, line, _) in page_lines(&page).filter(|(_, _, is_text)| *is_text) {
-            let unquoted: String = line.split('`').step_by(2).collect();
-            let targets = unquoted.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-            for target in targets.filter(|target| !target.contains("://")) {
-                let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-                let file = if file.is_empty() { own.clone() } else { own.with_file_name(file) };
-                let has_heading =
-                    || fs::read_to_string(&file).is_ok_and(|page| has_anchor(&page, anchor));
-                if !(file.exists() && (anchor.is_empty() || has_heading())) {
-                    broken.push(format!("{}:{number}: {target}", path.display()));
-                }
+        for (number, target) in links(&page) {
+            let (file, anchor) = target.split_once('#').unwrap_or((target.as_str(), ""));
+            let file = if file.is_empty() { own.clone() } else { own.with_file_name(file) };
+            let has_heading =
+                || fs::read_to_string(&file).is_ok_and(|page| has_anchor(&page, anchor));
+            if !(file.exists() && (anchor.is_empty() || has_heading())) {
+                broken.push(format!("{}:{number}: {target}", path.display()));
             }
         }
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn pages_for_users_do_not_link_to_internals() {
+    let mut found = Vec::new();
+    for (path, page) in files(&["md"]) {
+        let is_exempt = MAY_LINK_TO_INTERNALS.iter().any(|exempt| path.starts_with(exempt));
+        if is_exempt || !path.starts_with("docs") {
+            continue;
+        }
+        for (number, target) in links(&page) {
+            if target.split('/').any(|part| part == "internals") {
+                found.push(format!("{}:{number}: {target}", path.display()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "say the fact in place of the link:\n{}", found.join("\n"));
 }
