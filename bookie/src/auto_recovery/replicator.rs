@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ABSENCE_INTERVALS: u32 = 60;
 /// The pause after a move.
 const MOVE_PAUSE: Duration = Duration::from_millis(50);
-/// A ledger that could not be moved is left alone for this many scan intervals.
+/// The pause after a ledger's failed move doubles, from one scan interval up to this many.
 const MOVE_RETRY_INTERVALS: u32 = 10;
 /// Listed ledgers stop holding up moves when none has come or gone for this many scan intervals.
 const STUCK_INTERVALS: u32 = 10;
@@ -55,8 +55,8 @@ pub(crate) struct Replicator {
     /// Ledgers whose last attempt could only wait for absent holders to return or to be declared lost.
     waiting: BTreeSet<LedgerId>,
     moves: OfferedMoves,
-    /// Ledgers that could not be moved, each with the time of its next attempt.
-    unmoved: BTreeMap<LedgerId, Instant>,
+    /// Ledgers that could not be moved, and are skipped for a while.
+    unmoved: BTreeMap<LedgerId, Later>,
     /// The ledger whose lock a failed move may have left behind. That lock would keep other bookies from repairing it.
     maybe_locked: Option<LedgerId>,
     /// The ledger whose move failed, and may have left a new holder unchecked. It stays locked until it is listed.
@@ -109,23 +109,30 @@ impl Replicator {
 
     /// Carries out offered moves until `until`, unless ledgers are being repaired.
     async fn move_copies(&mut self, until: Instant) {
-        self.unmoved.retain(|_, retry_at| Instant::now() < *retry_at);
+        let first_pause = self.parts.config.scan_interval;
+        let longest_pause = first_pause * MOVE_RETRY_INTERVALS;
+        // A ledger that has been due for this long is no longer offered.
+        self.unmoved.retain(|_, later| Instant::now() < later.at + longest_pause);
         let may_move = !self.is_repair_under_way();
         while self.release_leftover().await.is_ok()
             && may_move
             && Instant::now() < until
             && let Some((ledger, bookies)) = self.moves.take()
         {
-            if self.unmoved.contains_key(&ledger) || self.listings.has(ledger) {
+            let later = self.unmoved.get(&ledger).copied();
+            if later.is_some_and(|later| Instant::now() < later.at) || self.listings.has(ledger) {
                 continue;
             }
             let moved = self.move_locked(ledger, &bookies).await.inspect_err(|error| {
                 self.maybe_locked = Some(ledger);
                 tracing::info!(ledger_id = ledger.0, %error, "moving a copy failed; will retry");
             });
-            if !moved.unwrap_or(false) {
-                let pause = self.parts.config.scan_interval * MOVE_RETRY_INTERVALS;
-                self.unmoved.insert(ledger, Instant::now() + pause);
+            if moved.unwrap_or(false) {
+                self.unmoved.remove(&ledger);
+            } else {
+                let retries = later.map_or(0, |later| later.retries.saturating_add(1));
+                let pause = Backoff::new(first_pause, longest_pause).nth_pause(retries);
+                self.unmoved.insert(ledger, Later { at: Instant::now() + pause, retries });
             }
             sleep(MOVE_PAUSE).await;
         }

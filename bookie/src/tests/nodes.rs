@@ -198,7 +198,7 @@ async fn no_slot_goes_to_a_bookie_that_takes_no_copy_and_it_is_tried_again_later
     let mut cluster = on_two_nodes().await;
     add_on(&mut cluster, 4, "z").await;
     cluster.loopback.detach(cluster.incarnation(4));
-    pass(400).await;
+    pass(700).await; // the fourth attempt is over, and the fifth comes 8 minutes after it
     assert!(misplaced(&cluster).await == 20 && all_are_whole(&cluster).await);
     cluster.counted.take();
     pass(120).await;
@@ -206,6 +206,19 @@ async fn no_slot_goes_to_a_bookie_that_takes_no_copy_and_it_is_tried_again_later
     let bookie = cluster.nodes[&4].bookie.clone();
     cluster.loopback.attach(bookie.incarnation(), std::sync::Arc::new(bookie));
     eventually!(900, misplaced(&cluster).await == 0);
+    assert!(all_are_whole(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_that_has_failed_only_briefly_is_soon_repeated() {
+    let mut cluster = on_two_nodes().await;
+    add_on(&mut cluster, 4, "z").await;
+    cluster.loopback.detach(cluster.incarnation(4));
+    pass(120).await;
+    assert_eq!(misplaced(&cluster).await, 20);
+    let bookie = cluster.nodes[&4].bookie.clone();
+    cluster.loopback.attach(bookie.incarnation(), std::sync::Arc::new(bookie));
+    eventually!(300, misplaced(&cluster).await == 0);
     assert!(all_are_whole(&cluster).await);
 }
 
