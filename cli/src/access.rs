@@ -36,7 +36,6 @@ pub enum GrantCommand {
     #[command(alias = "remove")]
     Rm(GrantArgs),
     /// List the grants within a scope that you administer; geminga auth whoami shows your own.
-    #[command(alias = "list")]
     Ls {
         #[arg(default_value = "/", value_parser = Scope::parse)]
         scope: Scope,
@@ -76,7 +75,6 @@ pub enum TokenCommand {
         hash: String,
     },
     /// List tokens by their hashes.
-    #[command(alias = "list")]
     Ls {
         #[arg(value_parser = Principal::parse)]
         user: Option<Principal>,
@@ -89,7 +87,6 @@ pub enum TokenCommand {
 #[derive(Debug, Subcommand)]
 pub enum PrincipalCommand {
     /// List users, and other principals that have a stored record.
-    #[command(alias = "list")]
     Ls {
         /// Only this tenant's users; that tenant's admins may list them.
         #[arg(long, value_parser = TenantName::parse)]
@@ -102,7 +99,6 @@ pub enum PrincipalCommand {
     /// Invalidate all tokens, passwords, secret keys and certificates issued to a principal until now.
     Void(Named),
     /// Delete a principal with its credentials and grants.
-    #[command(alias = "delete")]
     Rm(Named),
 }
 

@@ -22,7 +22,6 @@ pub enum TenantCommand {
     /// Create a tenant. Succeeds if it already exists.
     Create { name: String },
     /// List tenants.
-    #[command(alias = "list")]
     Ls,
     /// Show one tenant.
     Describe { name: String },
@@ -41,7 +40,6 @@ pub enum NamespaceCommand {
         auto_create_topics: Option<bool>,
     },
     /// List the namespaces of a tenant.
-    #[command(alias = "list")]
     Ls {
         #[arg(default_value = "public")]
         tenant: String,
@@ -64,6 +62,10 @@ pub enum TopicCommand {
         /// The partitioner, which maps keys to segments.
         #[arg(long, value_enum, default_value_t = PartitionerArg::Ranges)]
         partitioner: PartitionerArg,
+        /// Keep messages this long, such as 7d, or forever. Those that a subscription has not acknowledged stay longer. Default: the
+        /// namespace's retention, else forever.
+        #[arg(long, value_name = "TIME", value_parser = policy::Retention::parse)]
+        retention: Option<policy::Retention>,
     },
     /// Add segments (partitions) to a topic, or switch it to Kafka's partitioner. Segments cannot be removed later.
     ///
@@ -97,7 +99,6 @@ pub enum TopicCommand {
     #[command(subcommand)]
     Half(half::HalfCommand),
     /// List the topics of a namespace.
-    #[command(alias = "list")]
     Ls {
         /// Default: public/default; if you may not list that, all namespaces that you may list.
         namespace: Option<String>,
@@ -218,14 +219,27 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
                 });
             }
         }
-        TopicCommand::Create { name, segments, partitioner } => {
+        TopicCommand::Create { name, segments, partitioner, retention } => {
             let partitioner = match partitioner {
                 PartitionerArg::Ranges => Partitioner::Unspecified,
                 PartitionerArg::Kafka => Partitioner::Kafka,
                 PartitionerArg::Pulsar => Partitioner::Pulsar,
             };
-            let created = admin.create_topic_as(&topic_name(&name)?, segments, partitioner).await?;
-            output::page(global.output, &TOPIC, &topic_row(&created))?;
+            let name = topic_name(&name)?;
+            let missing = match retention {
+                Some(retention) if retention.is_missing(&admin, &name).await? => Some(retention),
+                _ => None,
+            };
+            let created = admin.create_topic_as(&name, segments, partitioner).await?;
+            if let Some(retention) = missing {
+                retention.set(&admin, &name).await?;
+            }
+            let (mut fields, mut row) = (TOPIC.to_vec(), topic_row(&created));
+            if let Some(retention) = retention {
+                fields.push("retention_ms");
+                row["retention_ms"] = retention.value(global.output);
+            }
+            output::page(global.output, &fields, &row)?;
         }
         TopicCommand::Update { name, strict_publish: Some(is_strict), .. } => {
             let updated = admin.set_strict_publish(&topic_name(&name)?, is_strict).await?;

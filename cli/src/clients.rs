@@ -17,7 +17,6 @@ const PAGE_SIZE: usize = 200;
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// List the connections of all protocols and brokers, with their topics and messages per second.
-    #[command(visible_alias = "list")]
     Ls(ListArgs),
     /// Show one connection with its producers and consumers.
     Describe {

@@ -13,7 +13,6 @@ use super::{Code, Failure, Format, Global, RunningCommand, args, balance, check,
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
     /// List the registered brokers.
-    #[command(alias = "list")]
     Ls,
     /// Drain a broker: move its topics to the other brokers, without client errors.
     Drain {
@@ -27,7 +26,6 @@ pub enum BrokerCommand {
 #[derive(Debug, Subcommand)]
 pub enum BookieCommand {
     /// List every bookie that has joined the cluster and was not removed.
-    #[command(alias = "list")]
     Ls,
     /// Drain (decommission) a bookie: move its ledgers to other bookies, and show the progress. Keep its volume until the drain has
     /// confirmed that no ledger references it.
@@ -68,7 +66,6 @@ pub enum ClusterCommand {
 #[derive(Debug, Subcommand)]
 pub enum LedgerCommand {
     /// List ledgers.
-    #[command(alias = "list")]
     Ls {
         /// Only the ledgers of this topic.
         #[arg(long)]

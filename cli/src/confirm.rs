@@ -14,7 +14,7 @@ use super::{Code, Failure, output};
 ///
 /// A group or session from outside this PID namespace has the id 0, for which only `tcgetpgrp` returns an error. `setpgid` changes
 /// nothing for a group's leader, and fails for a session's.
-fn is_typed() -> bool {
+pub fn is_typed() -> bool {
     let is_on_terminal = tcgetpgrp(io::stdin()).is_ok() && io::stderr().is_terminal();
     is_on_terminal && getpgrp() == getpid() && setpgid(None, None).is_ok()
 }

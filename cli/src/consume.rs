@@ -42,28 +42,29 @@ pub struct ConsumeArgs {
     /// TENANT/NAMESPACE/TOPIC, or a topic in public/default.
     #[arg(required_unless_present = "pattern")]
     topic: Option<String>,
-    /// The subscription, which records the messages that were accepted (acknowledged).
-    #[arg(short, long, value_name = "NAME", required_unless_present = "reader")]
+    /// The subscription, which records the messages that were accepted (acknowledged). Without one, the command prints the topic's
+    /// messages, waits for more, and changes nothing.
+    #[arg(short, long, value_name = "NAME")]
     subscription: Option<String>,
-    /// Read without a subscription: no message is acknowledged, and no position is stored.
+    /// Read without a subscription: no message is acknowledged, and no position is stored. This is the default without -s.
     #[arg(long, conflicts_with_all = ["subscription", "kind", "then", "no_ack", "name"])]
     reader: bool,
-    /// With --reader: read only the latest message of each key up to the compaction horizon, and every message after it.
-    #[arg(long, requires = "reader", conflicts_with = "subscription")]
+    /// Without a subscription: read only the latest message of each key up to the compaction horizon, and every message after it.
+    #[arg(long, conflicts_with = "subscription")]
     compacted: bool,
     /// Instead of one topic, consume all topics in the namespace whose whole name matches this regular expression, from their first
     /// message. Includes topics that are created later.
     #[arg(long, value_name = "REGEX", conflicts_with_all = ["topic", "reader", "from", "name", "exit_when_empty", "segments"])]
     pattern: Option<String>,
-    /// The namespace for --pattern: TENANT/NAMESPACE, or a namespace in the tenant public.
-    #[arg(long, default_value = "public/default", value_name = "NAMESPACE")]
-    namespace: String,
-    /// Create a missing subscription at this position: earliest or latest. With --reader, the start position, which may also be an
-    /// offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
+    /// The namespace for --pattern: TENANT/NAMESPACE, or a namespace in the tenant public. Default: public/default.
+    #[arg(long, value_name = "NAMESPACE")]
+    namespace: Option<String>,
+    /// Create a missing subscription at this position: earliest or latest. Without a subscription, the start position: earliest
+    /// (the default), latest, an offset, a time such as 2026-01-31T12:00:00Z, or a relative time such as 15m-ago.
     #[arg(long, value_name = "WHERE", value_parser = args::position)]
     from: Option<Position>,
-    /// Create a missing topic without printing a note. By default --from creates it, if its namespace allows that, and prints a
-    /// note.
+    /// Create a missing topic without printing a note. By default -s with --from creates it, if its namespace allows that, and
+    /// prints a note.
     #[arg(long, requires = "from")]
     create_topic: bool,
     /// Fail if the topic is missing, for example because its name is mistyped.
@@ -85,16 +86,16 @@ pub struct ConsumeArgs {
     /// Print messages that name a registered schema as JSON. With -o json, that is in the field decoded.
     #[arg(long)]
     decode: bool,
-    /// The action to take on each printed message.
-    #[arg(long, value_enum, default_value_t = Then::Accept)]
-    then: Then,
-    /// The reason to record with `--then reject`.
-    #[arg(long, default_value = "rejected by geminga consume", value_name = "TEXT")]
-    reason: String,
+    /// The action to take on each printed message of a subscription. Default: accept.
+    #[arg(long, value_enum)]
+    then: Option<Then>,
+    /// The reason to record with `--then reject`. Default: rejected by geminga consume.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
     /// Do not accept messages: they stay in the backlog. The same as `--then leave`.
     #[arg(long, conflicts_with = "then")]
     no_ack: bool,
-    /// Stop when everything published so far is consumed. With --reader: when everything published before the start is read.
+    /// Stop when everything published so far is consumed. Without a subscription: when everything published before the start is read.
     #[arg(long)]
     exit_when_empty: bool,
     /// Stop when no message arrives for this long, such as 5s.
@@ -126,6 +127,42 @@ enum Then {
 }
 
 impl ConsumeArgs {
+    fn then(&self) -> Then {
+        if self.no_ack { Then::Leave } else { self.then.unwrap_or_default() }
+    }
+
+    fn reason(&self) -> &str {
+        self.reason.as_deref().unwrap_or("rejected by geminga consume")
+    }
+
+    /// Refuses a flag that would have no effect without a subscription. `--reader` has its own conflicts, and tolerates the rest.
+    fn check_subscription_flags(&self) -> Result<(), Failure> {
+        if self.subscription.is_some() || self.reader {
+            return Ok(());
+        }
+        let flags = [
+            ("--pattern", self.pattern.is_some()),
+            ("--type", self.kind.is_some()),
+            ("--then", self.then.is_some()),
+            ("--reason", self.reason.is_some()),
+            ("--no-ack", self.no_ack),
+            ("--name", self.name.is_some()),
+            ("--create-topic", self.create_topic),
+            ("--crowd", self.crowd),
+        ];
+        if let Some((flag, _)) = flags.into_iter().find(|(_, is_given)| *is_given) {
+            let why =
+                format!("{flag} needs a subscription: without one, consume only reads a topic");
+            return Err(Failure::new(Code::Usage, why, "the same command with -s NAME"));
+        }
+        if self.namespace.is_some() {
+            let why =
+                "--namespace applies only to --pattern: put the namespace into the topic's name";
+            return Err(Failure::new(Code::Usage, why, "geminga consume TENANT/NAMESPACE/TOPIC"));
+        }
+        Ok(())
+    }
+
     fn queue(&self) -> Option<QueueSettings> {
         self.filter.clone().map(|filter| QueueSettings { filter, ..QueueSettings::default() })
     }
@@ -152,11 +189,13 @@ impl ConsumeArgs {
 }
 
 pub(crate) async fn run(args: ConsumeArgs, global: &Global) -> Result<(), Failure> {
-    if args.filter.is_some() && !args.reader && args.from.is_none() && args.pattern.is_none() {
+    args.check_subscription_flags()?;
+    let creates = args.from.is_some() || args.pattern.is_some();
+    if args.filter.is_some() && args.subscription.is_some() && !creates {
         let words = "--filter applies only when the subscription is created: add --from, or change it with geminga sub update";
         return Err(Failure::usage(words, "consume"));
     }
-    if args.kind.is_some() && args.from.is_none() && args.pattern.is_none() {
+    if args.kind.is_some() && !creates {
         let words = "--type applies only when the subscription is created: add --from with its start position";
         return Err(Failure::usage(words, "consume"));
     }
@@ -327,6 +366,5 @@ async fn is_empty(
         .map(|cursor| cursor.backlog_messages)
         .sum();
     // Messages that are not accepted stay in the backlog, also those that were printed.
-    let leaves = args.no_ack || args.then == Then::Leave;
-    Ok(if leaves { backlog <= count } else { backlog == 0 })
+    Ok(if args.then() == Then::Leave { backlog <= count } else { backlog == 0 })
 }

@@ -26,7 +26,6 @@ pub enum ContextCommand {
     /// Make this context the current one.
     Use { name: String },
     /// List contexts.
-    #[command(alias = "list")]
     Ls,
     /// Delete a context.
     Rm { name: String },

@@ -49,6 +49,11 @@ impl Global {
         self.server.as_deref()
     }
 
+    /// Whether a command that names no server goes to this one, here and in a new shell.
+    pub fn is_default_server(&self, url: &str) -> bool {
+        url == DEFAULT_SERVER && self.server().is_ok_and(|server| server == url)
+    }
+
     /// The beginning of a client for this server. The credentials of a context go to no other server than its own.
     pub fn builder_for(&self, server: &str) -> Result<ClientBuilder, Failure> {
         Ok(self.credentials_for(server)?.apply(Client::builder().server(server)))

@@ -14,7 +14,6 @@ const COLUMNS: [&str; 6] = ["id", "state", "prepared", "principal", "key", "size
 #[derive(Debug, Subcommand)]
 pub enum HalfCommand {
     /// List the undecided half messages, the oldest first, and then the dead letters. With -o json they include their headers.
-    #[command(alias = "list")]
     Ls {
         topic: String,
         /// Only those that no checker has decided, and that no checker is asked about again.

@@ -57,6 +57,7 @@ use geminga_runtime::telemetry::{SpanExport, init_spans};
 pub use self::kube::as_plugin;
 pub use self::{
     amqp::DefinitionsFile,
+    confirm::is_typed,
     exit::{Code, Failure},
     global::Global,
     output::Format,
@@ -87,7 +88,7 @@ pub enum Command {
     Kube(kube::KubeArgs),
     /// Publish the lines of standard input to a topic.
     Produce(produce::ProduceArgs),
-    /// Print the messages of a subscription.
+    /// Print the messages of a topic, or consume those of a subscription.
     Consume(consume::ConsumeArgs),
     /// Publish a request to a topic, and print the reply.
     Request(request::RequestArgs),
@@ -105,8 +106,8 @@ pub enum Command {
     /// Manage topics.
     #[command(subcommand)]
     Topic(admin::TopicCommand),
-    /// Manage subscriptions.
-    #[command(subcommand, visible_alias = "subscription")]
+    /// Manage subscriptions: consumer groups and queues.
+    #[command(subcommand, visible_aliases = ["subscription", "group", "queue"])]
     Sub(sub::SubCommand),
     /// Find messages, and show their state in each subscription.
     #[command(subcommand)]

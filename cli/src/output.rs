@@ -171,6 +171,11 @@ impl<W: Write> Stream<W> {
     }
 }
 
+/// `1 message`, `2 messages`.
+pub(crate) fn messages(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "message" } else { "messages" })
+}
+
 /// A message to the user, beside the data.
 pub fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(text)); // a closed standard error is no reason to stop

@@ -1,6 +1,7 @@
 //! `geminga policy`: shows, sets and checks topic policies at each level.
 
 pub(crate) mod check;
+mod retention;
 
 use clap::{
     Arg, ArgMatches, Args, Command, Error, FromArgMatches, Subcommand,
@@ -15,6 +16,7 @@ use geminga_proto::{
 use geminga_runtime::units::{ByteSize, Period};
 use serde_json::{Value, json};
 
+pub(crate) use self::retention::Retention;
 use super::{Failure, Format, Global, args, output};
 
 #[derive(Debug, Subcommand)]

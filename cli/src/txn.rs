@@ -13,7 +13,6 @@ use super::{Failure, Global, output};
 #[derive(Debug, Subcommand)]
 pub enum TxnCommand {
     /// List the transactions that are open or still ending, the oldest first.
-    #[command(visible_alias = "list")]
     Ls {
         /// TENANT, TENANT/NAMESPACE or a topic. Default: all that you may see.
         scope: Option<String>,

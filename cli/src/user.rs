@@ -30,7 +30,6 @@ pub enum UserCommand {
     #[command(alias = "create", alias = "add")]
     Set(SetArgs),
     /// List users.
-    #[command(alias = "list")]
     Ls {
         /// Only this tenant's users; that tenant's admins may list them.
         #[arg(long, value_parser = TenantName::parse)]
@@ -46,7 +45,6 @@ pub enum UserCommand {
         id: String,
     },
     /// Delete a user with its credentials and grants.
-    #[command(alias = "delete")]
     Rm(UserName),
     /// Encrypt all secret keys under the first key of auth.encryption_key_file, so that the other keys can be removed.
     Reencrypt,

@@ -63,7 +63,6 @@ enum BackupCommand {
         flags: BrokerFlags,
     },
     /// List the backups in object storage, newest first.
-    #[command(alias = "list")]
     Ls {
         #[command(flatten)]
         flags: BrokerFlags,

@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 use geminga_cli::Failure;
 
-use super::Cli;
+use super::{Cli, tree::with_synonyms};
 
 const AFTER_HELP: &str = "\
 bash:  geminga completion bash > ~/.local/share/bash-completion/completions/geminga
@@ -23,7 +23,7 @@ pub(crate) struct CompletionArgs {
 
 pub(crate) fn run(args: &CompletionArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
-    generate(args.shell, &mut Cli::command(), "geminga", &mut script);
+    generate(args.shell, &mut with_synonyms(Cli::command()), "geminga", &mut script);
     let mut out = io::stdout().lock();
     out.write_all(&script)?;
     Ok(out.flush()?)

@@ -4,18 +4,20 @@ mod backup;
 mod cluster;
 mod completion;
 mod config;
+mod greeting;
 mod health;
 mod serve;
+mod tree;
 
-use std::{process::ExitCode, time::Duration};
+use std::{ffi::OsString, process::ExitCode, time::Duration};
 
-use clap::{Parser, Subcommand};
-use geminga_cli::{Failure, Global, exit, output};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use geminga_cli::{Code, Failure, Global, exit, output};
 use geminga_runtime::telemetry::{flush_spans, spans_are_lost};
 
 /// A cloud-native messaging platform: durable topics on quorum ledgers, in one binary.
 #[derive(Debug, Parser)]
-#[command(name = "geminga", version, arg_required_else_help = true, max_term_width = 110, after_help = AFTER_HELP)]
+#[command(name = "geminga", version, max_term_width = 110, after_help = AFTER_HELP)]
 struct Cli {
     #[command(flatten)]
     global: Global,
@@ -27,7 +29,8 @@ const AFTER_HELP: &str = "\
 Start here:  geminga demo
              geminga standalone &
              echo hello | geminga produce orders
-             geminga consume orders -s first --type shared --from earliest -n 1
+             geminga consume orders -n 1
+             geminga COMMAND --help
 
 Exit codes:  0 ok, 1 failed, 2 wrong usage, 3 not found, 4 refused, 5 server unavailable (retry), 6 data proof failed,
              7 not ready yet";
@@ -72,7 +75,12 @@ pub(crate) fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
     #[cfg(feature = "kubernetes")]
     let arguments = geminga_cli::as_plugin(arguments);
-    let cli = match Cli::try_parse_from(arguments) {
+    if arguments.len() <= 1 {
+        // clap would take a variable such as GEMINGA_SERVER for an argument, and print an error in place of the help.
+        output::note(command_line().render_help().to_string().trim_end());
+        return ExitCode::from(Code::Usage as u8);
+    }
+    let cli = match parse(arguments) {
         Ok(cli) => cli,
         Err(error) => {
             let code = error.exit_code();
@@ -90,6 +98,16 @@ pub(crate) fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+fn command_line() -> clap::Command {
+    tree::with_grouped_help(tree::with_synonyms(Cli::command()))
+}
+
+fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut command = command_line();
+    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
@@ -130,12 +148,10 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_command_line_is_well_formed() {
-        Cli::command().debug_assert();
+        command_line().debug_assert();
     }
 }

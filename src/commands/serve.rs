@@ -1,18 +1,25 @@
 //! `geminga standalone`: starts, reports readiness, runs until a signal, and drains.
 
-use std::{convert::Infallible, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    convert::Infallible,
+    io::{self, IsTerminal},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::ValueEnum;
 use geminga_broker::{BrokerConfig, config::DevContainer};
 #[cfg(feature = "kubernetes")]
 use geminga_cli::apply::Declarations;
 use geminga_cli::{
-    Code, DefinitionsFile, Failure, Format, Global, StopSignals, args::bare, output,
+    Code, DefinitionsFile, Failure, Format, Global, StopSignals, args::bare, is_typed, output,
 };
 use geminga_client::ClientBuilder;
 use geminga_runtime::telemetry::{LogFormat, init_logging};
 use serde_json::json;
 
+use super::greeting::Greeting;
 use crate::{
     roles,
     settings::{Effective, Reader, SettingsError, StandaloneFlags},
@@ -63,9 +70,10 @@ pub(crate) struct StandaloneArgs {
     /// bookies.
     #[arg(long, env = "GEMINGA_TAKE_NEW_INCARNATION")]
     take_new_incarnation: bool,
-    /// Format of the log on standard error.
-    #[arg(long, env = "GEMINGA_LOG_FORMAT", value_enum, default_value_t = LogFormatArg::Pretty)]
-    log_format: LogFormatArg,
+    /// Format of the log on standard error. Default: pretty. Typed in a terminal, a standalone logs only warnings and errors, unless
+    /// this or GEMINGA_LOG is set.
+    #[arg(long, env = "GEMINGA_LOG_FORMAT", value_enum)]
+    log_format: Option<LogFormatArg>,
     #[command(flatten)]
     access: StandaloneFlags,
 }
@@ -95,13 +103,13 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Failure> {
-    init_logging(
-        match args.log_format {
-            LogFormatArg::Json => LogFormat::Json,
-            LogFormatArg::Pretty => LogFormat::Pretty,
-        },
-        "info",
-    );
+    // Scripts and containers read the log and the line of readiness, also from a terminal.
+    let greets = global.output == Format::Table && io::stdout().is_terminal() && is_typed();
+    match args.log_format {
+        Some(LogFormatArg::Json) => init_logging(LogFormat::Json, "info"),
+        None if greets => init_logging(LogFormat::Pretty, "warn"),
+        Some(LogFormatArg::Pretty) | None => init_logging(LogFormat::Pretty, "info"),
+    }
     let mut signals = StopSignals::catch()?;
     let unusable = |error: SettingsError| Failure::usage(error.to_string(), "standalone");
     let access = load_settings(&args)?;
@@ -130,7 +138,7 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
     roles::configure_access(&access, &mut broker).map_err(unusable)?;
     roles::export_spans(&access, "geminga-standalone", &broker.id).map_err(unusable)?;
     let settings = Settings {
-        data_dir: args.data_dir,
+        data_dir: args.data_dir.clone(),
         bookies: args.bookies,
         broker,
         memory: roles::Memory::of_standalone(&access).map_err(unusable)?,
@@ -155,7 +163,10 @@ pub(crate) async fn run(args: StandaloneArgs, global: &Global) -> Result<(), Fai
             definitions.load(&client.admin()).await?;
         }
         standalone.set_ready();
-        say_ready(&standalone, has_tls, global.output)?;
+        match greets {
+            true => greet(&standalone, has_tls, &args.data_dir, global)?,
+            false => say_ready(&standalone, has_tls, global.output)?,
+        }
         Err::<(), _>(Failure::new(Code::Failed, standalone.failed().await, "geminga standalone"))
     };
     let outcome = tokio::select! {
@@ -210,6 +221,26 @@ fn local_url(listen: SocketAddr, has_tls: bool) -> String {
     let is_local = ip.is_unspecified() || (has_tls && ip.is_loopback());
     let host = if is_local { format!("localhost:{port}") } else { listen.to_string() };
     format!("{}://{host}", if has_tls { "https" } else { "http" })
+}
+
+fn greet(
+    standalone: &Standalone,
+    has_tls: bool,
+    data_dir: &Path,
+    global: &Global,
+) -> Result<(), Failure> {
+    let listen = standalone.broker.address();
+    let url = local_url(listen, has_tls);
+    let greeting = Greeting {
+        listen,
+        url: &url,
+        is_default_server: global.is_default_server(&url),
+        protocols: &roles::broker::protocol_addresses(&standalone.broker),
+        health: standalone.health,
+        data_dir,
+        admin_token_file: standalone.admin_token_file.as_deref(),
+    };
+    output::line(&greeting.text())
 }
 
 fn say_ready(standalone: &Standalone, has_tls: bool, format: Format) -> Result<(), Failure> {

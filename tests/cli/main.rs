@@ -9,6 +9,7 @@ mod contexts;
 mod counts;
 mod doctor;
 mod filters;
+mod first_steps;
 mod footprint;
 mod half;
 mod harness;

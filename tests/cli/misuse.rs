@@ -14,7 +14,7 @@ fn a_wrong_flag_or_value_is_a_usage_error() {
         &["standalone", "--bookies", "0"],
         &["standalone", "--bookies", "many"],
         &["topic", "create", "orders", "--segments", "-1"],
-        &["consume", "orders"],
+        &["consume"],
         &["consume", "orders", "--reader", "-s", "billing"],
         &["consume", "orders", "-s", "billing", "--type", "shared"],
         &["consume", "orders", "-s", "billing", "--then", "lose"],

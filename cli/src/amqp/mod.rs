@@ -47,7 +47,6 @@ pub enum AmqpCommand {
     /// Show the settings of a virtual host, or set its default queue type.
     Vhost(settings::VhostArgs),
     /// List the queues, exchanges, bindings or policies of a virtual host.
-    #[command(visible_alias = "list")]
     Ls {
         /// The kind of objects to list.
         #[arg(value_enum, default_value_t = Listed::Queues)]

@@ -9,7 +9,10 @@ use geminga_proto::{admin::v1::CheckPoliciesRequest, names::TopicName, v1::Subsc
 use tokio::time::timeout;
 
 use super::changes::spec_of;
-use crate::policy::check::{EFFECT_WITHIN, read_pages};
+use crate::{
+    output,
+    policy::check::{EFFECT_WITHIN, read_pages},
+};
 
 /// Beginnings of the names of the policies that can delete messages.
 const DELETING: [&str; 4] = ["retention", "ttl", "backlog", "delete_acknowledged"];
@@ -24,8 +27,9 @@ pub(super) async fn of_default_start(
     let stored: u64 =
         segments.iter().map(|one| one.next_offset.saturating_sub(one.first_offset)).sum();
     (stored > 0).then(|| {
+        let messages = output::messages(stored);
         format!(
-            "it has no start, so it skips the {stored} messages that the topic has. To get them, declare start: earliest before it is created, \
+            "it has no start, so it skips the {messages} that the topic has. To get them, declare start: earliest before it is created, \
              or run: geminga sub seek {topic} {name} --to earliest"
         )
     })

@@ -22,7 +22,8 @@ pub(super) async fn run(
     client: &Client,
     format: Format,
 ) -> Result<(), Failure> {
-    let mut builder = client.pattern(&args.namespace, pattern, subscription);
+    let namespace = args.namespace.as_deref().unwrap_or("public/default");
+    let mut builder = client.pattern(namespace, pattern, subscription);
     if let Some(kind) = args.kind {
         let r#type = SubscriptionType::from(kind).into();
         builder = builder.settings(SubscriptionSettings { r#type, ..Default::default() });

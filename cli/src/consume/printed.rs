@@ -163,7 +163,7 @@ impl<'a> Printed<'a> {
             return Ok(false);
         }
         self.count += self.waiting.len() as u64;
-        let then = if self.args.no_ack { Then::Leave } else { self.args.then };
+        let then = self.args.then();
         let mut last: BTreeMap<u32, Received> = BTreeMap::new();
         // Closing the consumer waits for the answers to these.
         for message in self.waiting.drain(..) {
@@ -172,7 +172,7 @@ impl<'a> Printed<'a> {
                 Then::Accept if self.ordered => drop(last.insert(message.id.segment, message)),
                 Then::Accept => drop(message.accept()),
                 Then::Release => drop(message.release()),
-                Then::Reject => drop(message.reject(&self.args.reason)),
+                Then::Reject => drop(message.reject(self.args.reason())),
             }
         }
         for message in last.into_values() {
@@ -191,11 +191,11 @@ impl<'a> Printed<'a> {
 
     /// A summary for the user.
     fn words(&self) -> String {
-        let count = self.count;
+        let messages = output::messages(self.count);
         match self.waiting.len() {
-            0 => format!("consumed {count} messages"),
+            0 => format!("consumed {messages}"),
             _ => format!(
-                "consumed {count} messages; the output was closed, and unread messages stay in the backlog"
+                "consumed {messages}; the output was closed, and unread messages stay in the backlog"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! `geminga consume --reader`: the messages of a topic without a subscription.
+//! `geminga consume` without `-s`: the messages of a topic without a subscription.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -37,6 +37,9 @@ pub(super) async fn run(
         false => None,
     };
     let name = topic_name(topic)?;
+    if !args.reader && ends.is_none() && args.count.is_none() && args.idle_timeout.is_none() {
+        output::note(&format!("reading {name} without a subscription, until you press Ctrl-C"));
+    }
     let mut out = Printer::new(format, args.decode.then_some(client), Some(&name));
     let (pipe, mut count) = (Pipe::of_stdout(None), 0);
     let idle_max = args.idle_timeout.as_ref().map_or(Duration::MAX, |period| period.0);
@@ -76,7 +79,7 @@ pub(super) async fn run(
         }
     }
     out.show().await?;
-    output::note(&format!("read {count} messages"));
+    output::note(&format!("read {}", output::messages(count)));
     Ok(())
 }
 

@@ -37,7 +37,6 @@ pub enum MirrorCommand {
         no_credentials: bool,
     },
     /// List mirrors.
-    #[command(alias = "list")]
     Ls,
     /// Show a mirror's lag, topics, groups and problems. It exits with 7 if the mirror is failing or has diverged, or
     /// awaits the other steps of a forced promotion.

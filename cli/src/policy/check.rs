@@ -58,13 +58,16 @@ pub(super) async fn check(admin: &Admin, scope: String, format: Format) -> Resul
         return all_checked(&topics);
     }
     for topic in &topics {
-        let (name, messages, size) =
-            (&topic.topic, topic.stored_messages, output::size(topic.stored_bytes));
+        let (name, messages, size) = (
+            &topic.topic,
+            output::messages(topic.stored_messages),
+            output::size(topic.stored_bytes),
+        );
         let kept_by = match topic.kept_by.join(", ") {
             none if none.is_empty() => none,
             reasons => format!("; the oldest is kept by: {reasons}"),
         };
-        output::line(&format!("{name}: {messages} messages, {size}{kept_by}"))?;
+        output::line(&format!("{name}: {messages}, {size}{kept_by}"))?;
         for note in &topic.notes {
             output::line(&format!("  {}\n    {}", note.text, note.command))?;
         }
@@ -127,6 +130,7 @@ fn losses(topics: &[TopicRetention]) -> String {
         (sum(|it| it.deleted_messages), output::size(sum(|it| it.deleted_bytes)));
     let mut text = match messages {
         0 => "no stored message".to_owned(),
+        1 => format!("1 stored message ({size})"),
         _ => format!("{messages} stored messages ({size})"),
     };
     if messages > 0 && topics.iter().any(|topic| topic.keeps_latest_values) {
@@ -134,6 +138,7 @@ fn losses(topics: &[TopicRetention]) -> String {
     }
     match sum(|it| it.unacknowledged_messages) {
         0 => text,
+        1 => format!("{text}, and 1 unacknowledged message from a subscription"),
         lost => format!("{text}, and {lost} unacknowledged messages from subscriptions"),
     }
 }

@@ -1,6 +1,6 @@
 //! The outcome of a load: the stored lines, the first failed line, and the line to resume from. Pure.
 
-use crate::Failure;
+use crate::{Failure, output};
 
 /// The place of a message in the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,10 +51,11 @@ impl Stored {
 
     /// A summary of the published messages, for a load without failures.
     pub(super) fn words(&self) -> String {
-        let new = self.messages() - self.before;
+        let new = output::messages(self.messages() - self.before);
         match self.before {
-            0 => format!("published {new} messages"),
-            before => format!("published {new} messages, {before} were stored before,"),
+            0 => format!("published {new}"),
+            1 => format!("published {new}, 1 was stored before,"),
+            before => format!("published {new}, {before} were stored before,"),
         }
     }
 
@@ -93,22 +94,23 @@ impl Stored {
         let Some((place, failure)) = &self.failed else { return Ok(()) };
         let (count, line) = (self.messages(), place.line);
         let before = self.runs.first().is_some_and(|(_, last)| last.message + 1 == place.message);
+        let stored = match count {
+            1 => "1 message is stored".to_owned(),
+            _ => format!("{count} messages are stored"),
+        };
         let summary = match self.runs.len() {
             0 if self.is_uncertain => "no message has a receipt".to_owned(),
             0 => "nothing is stored".to_owned(),
-            _ if once => format!("{count} messages are stored; run it again with the whole input"),
+            _ if once => format!("{stored}; run it again with the whole input"),
             1 if before && self.is_uncertain => format!(
-                "all {count} messages before it are stored; resuming there may store some twice: tail -n +{line}"
+                "{stored}, all before it; resuming there may store some twice: tail -n +{line}"
             ),
             1 if before => {
-                format!("{count} messages are stored, all before it; resume there: tail -n +{line}")
+                format!("{stored}, all before it; resume there: tail -n +{line}")
             }
             _ => {
                 let twice = if self.is_uncertain { ", which may store some twice" } else { "" };
-                format!(
-                    "{count} messages are stored; send these lines again{twice}: {}",
-                    self.missing_lines()
-                )
+                format!("{stored}; send these lines again{twice}: {}", self.missing_lines())
             }
         };
         let mut failure = failure.clone();

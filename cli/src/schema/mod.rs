@@ -48,7 +48,6 @@ enum SchemaCommand {
         id: Option<u32>,
     },
     /// List the subjects with their latest versions, or all versions of one subject.
-    #[command(visible_alias = "list")]
     Ls {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: Option<String>,
@@ -65,7 +64,6 @@ enum SchemaCommand {
         version: Option<u32>,
     },
     /// Delete a subject or one of its versions. Messages that were written with it can still be decoded.
-    #[command(visible_alias = "delete")]
     Rm {
         subject: String,
         /// Only this version. Default: all of them.

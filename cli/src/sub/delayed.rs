@@ -10,7 +10,6 @@ use super::{Failure, Global, args, listing, output};
 #[derive(Debug, Subcommand)]
 pub enum DelayedCommand {
     /// List delayed messages, the next due first.
-    #[command(alias = "list")]
     Ls {
         topic: String,
         name: String,

@@ -28,7 +28,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 #[derive(Debug, Subcommand)]
 pub enum DlqCommand {
     /// List dead letters that were neither replayed nor discarded, oldest first, with their origin, attempts and reason.
-    #[command(alias = "list")]
     Ls {
         #[command(flatten)]
         letters: Letters,

@@ -202,7 +202,7 @@ pub(crate) fn held(segments: &[SegmentExplained]) -> String {
         if held.until_ms > 0 {
             why += &format!(" until {}", output::time(held.until_ms));
         }
-        format!("{} messages ({why})", held.messages)
+        format!("{} ({why})", output::messages(held.messages))
     };
     let all = segments.iter().flat_map(|segment| &segment.held).filter(|held| held.messages > 0);
     let all: Vec<String> = all.map(words).collect();

@@ -54,7 +54,6 @@ pub enum SubCommand {
         queue: queue::QueueArgs,
     },
     /// List subscriptions with their backlog (consumer lag).
-    #[command(alias = "list")]
     Ls {
         /// Default: all topics of the namespace.
         topic: Option<String>,
@@ -356,7 +355,7 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
         fields.push(("Kafka group", format!("{}, members: {}", group.state, group.member_count)));
     }
     if full {
-        fields.push(("backlog", format!("{} messages", row["backlog_messages"])));
+        fields.push(("backlog", output::messages(listing::backlog_of(sub))));
         fields.push(("dead letters so far", row["dead_letters"].to_string()));
     }
     fields.extend(sub.queue.iter().flat_map(queue::fields));

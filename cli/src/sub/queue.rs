@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     args,
-    output::{period, printable},
+    output::{self, period, printable},
 };
 
 /// The queue settings of `sub create` and `sub update`.
@@ -141,7 +141,7 @@ pub(super) fn add_to(row: &mut Value, queue: &QueueSettings) {
 
 /// The settings that are in use, for people.
 pub(super) fn fields(queue: &QueueSettings) -> Vec<(&'static str, String)> {
-    let messages = queue.backlog_max_messages.map(|most| format!("{most} messages"));
+    let messages = queue.backlog_max_messages.map(output::messages);
     let bytes = queue.backlog_max_bytes.map(|most| ByteSize(most).to_string());
     let limits = messages.into_iter().chain(bytes).collect::<Vec<_>>().join(" and ");
     let all = [
