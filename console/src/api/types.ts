@@ -328,6 +328,7 @@ export type Bookie = {
   draining: boolean;
   limbo: boolean;
   lost: boolean;
+  disk_stalled?: boolean;
   disk_free_bytes: number;
   disk_total_bytes: number;
   version: string;

@@ -29,6 +29,7 @@ test('all is not called well while subscriptions may wait on segments that are n
 });
 
 test('the worst comes first', () => {
+  expect(said({ bookies: [bookie({ writable: false, disk_stalled: true })] })).toBe('Bookie b is stalled.');
   expect(said({ bookies: [bookie({ disk_free_bytes: 10 }), bookie({ id: 'c', registered: false })] })).toBe(
     'Bookie c is down, and 1 more issue needs attention.',
   );

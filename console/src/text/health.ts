@@ -31,6 +31,7 @@ export function bookieState(bookie: Bookie): { tone: Tone; word: string } {
   if (bookie.drain?.proven) return { tone: 'good', word: 'drained' };
   if (bookie.lost) return { tone: 'bad', word: 'lost' };
   if (!bookie.registered) return { tone: 'bad', word: 'down' };
+  if (bookie.disk_stalled) return { tone: 'bad', word: 'stalled' };
   if (bookie.draining) return { tone: 'warn', word: 'draining' };
   if (bookie.limbo) return { tone: 'warn', word: 'in limbo' };
   return bookie.writable ? { tone: 'good', word: 'writable' } : { tone: 'warn', word: 'read-only' };
