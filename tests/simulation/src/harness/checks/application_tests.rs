@@ -219,6 +219,19 @@ fn no_message_comes_against_its_filter_its_ttl_or_a_higher_priority() {
 }
 
 #[test]
+fn no_message_is_dead_lettered_or_withheld_before_its_ttl_is_over() {
+    for (now_ms, is_early) in [(30_000, true), (60_000, false)] {
+        let rules = Rules { ttl_ms: Some(60_000), dead_letters: true, ..Rules::default() };
+        let mut story = Story::with_rules(Shared, rules);
+        story.send(0, 0);
+        story.inspect_at(now_ms);
+        assert_eq!(story.broken.take(), is_early.then_some("due"));
+        story.tell(AppEvent::Dead { subscription: 0, message: 0 });
+        assert_eq!(story.broken, is_early.then_some("innocent"));
+    }
+}
+
+#[test]
 fn a_length_limit_holds_and_excuses_only_a_backlog_that_exceeded_it() {
     let rules = Rules { length_max: Some(2), dead_letters: true, ..Rules::default() };
     for (messages, broken) in [(2, Some("innocent")), (3, None)] {
