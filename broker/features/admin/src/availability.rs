@@ -42,10 +42,21 @@ impl Unavailable {
         let is_down =
             |it: &&Bookie| !it.registered && !it.drain.as_ref().is_some_and(|drain| drain.proven);
         let down: Vec<&str> = bookies.iter().filter(is_down).map(|it| it.id.as_str()).collect();
+        let is_any_read_only = bookies.iter().any(|it| it.registered && !it.writable);
         let step = if !down.is_empty() {
-            format!("start the bookies that are down, with their disks: {}", named(&down))
-        } else if self.lacks_bookies {
+            let start =
+                format!("start the bookies that are down, with their disks: {}", named(&down));
+            if self.lacks_bookies {
+                format!("{start}; if they run, check their connection to etcd")
+            } else {
+                start
+            }
+        } else if self.lacks_bookies && is_any_read_only {
             "free disk space, repair the disks or add bookies; `geminga bookie ls` shows their states"
+                .to_owned()
+        } else if self.lacks_bookies {
+            // The bookies are listed after they were counted, so missing registrations may be back already.
+            "check that enough bookies run, and their connection to etcd; `geminga bookie ls` shows which are registered or draining"
                 .to_owned()
         } else {
             format!("read the brokers' logs, and check that they reach every bookie; see {RUNBOOK}")
@@ -139,10 +150,21 @@ mod tests {
     #[test]
     fn with_too_few_writable_bookies_every_segment_is_unavailable() {
         let found = Unavailable::find(&[broker(0, "")], (1, 2), || 9).expect("some");
-        let explained = found.explain(&[]);
+        let explained = found.explain(&[Bookie { registered: true, ..Bookie::default() }]);
         assert_eq!(found.segments, 9);
         assert!(explained.contains("(1 of 2 needed). Next: free disk space"), "{explained}");
         assert_eq!(Unavailable::find(&[], (0, 2), || 0), None);
+    }
+
+    #[test]
+    fn missing_registrations_point_to_etcd_and_not_to_the_disks() {
+        let found = Unavailable::find(&[], (0, 2), || 9).expect("some");
+        let back = Bookie { registered: true, writable: true, ..Bookie::default() };
+        for bookies in [vec![], vec![back.clone(), back], vec![Bookie::default()]] {
+            let explained = found.explain(&bookies);
+            assert!(explained.contains("connection to etcd"), "{explained}");
+            assert!(!explained.contains("free disk space"), "{explained}");
+        }
     }
 
     #[test]
