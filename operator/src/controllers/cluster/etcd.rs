@@ -24,6 +24,24 @@ pub(super) fn bundled_name(cluster: &str) -> String {
     format!("{cluster}-etcd")
 }
 
+/// The name of the production preset's StatefulSet.
+pub(super) fn production_name(cluster: &str) -> String {
+    format!("{cluster}-etcd-ha")
+}
+
+/// The StatefulSet of the chart's etcd, while a change has not reached all of its pods.
+pub(super) fn rolling_set(owner: &Owner, observed: &Observed) -> Option<String> {
+    [bundled_name(&owner.name), production_name(&owner.name)].into_iter().find(|name| {
+        observed.objects.get(&format!("StatefulSet/{name}")).is_some_and(|set| {
+            let status = &set["status"];
+            // Without a controller, nothing would end the wait.
+            status["observedGeneration"].is_number()
+                && (status["observedGeneration"] != set["metadata"]["generation"]
+                    || status["currentRevision"] != status["updateRevision"])
+        })
+    })
+}
+
 /// The change that makes the bundled etcd listen on the ports that members still use, and on no others.
 pub(super) fn bundled_listeners(owner: &Owner, observed: &Observed) -> Option<Manifest> {
     let name = bundled_name(&owner.name);

@@ -76,6 +76,10 @@ pub(super) async fn observe(
         }
         observed.objects.insert(format!("StatefulSet/{etcd}"), live);
     }
+    let etcd = super::etcd::production_name(&name);
+    if let Some(live) = kubernetes.live::<StatefulSet>(&etcd).await? {
+        observed.objects.insert(format!("StatefulSet/{etcd}"), live);
+    }
     observed.members = super::observe_members::observe(&kubernetes, &name, &cluster.spec).await?;
     observed.maintenance = super::observe_maintenance::observe(cluster, context).await?;
     let pools = kubernetes.list::<BookiePool>("").await?;

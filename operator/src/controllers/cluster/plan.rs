@@ -279,6 +279,12 @@ pub fn plan(
             StatusReport { reconciling: true, reason: Reason::ChangingSecurity, message, ..report };
     }
     maintenance.finish(&mut actions, &mut status, &mut report);
+    if report == StatusReport::ready()
+        && let Some(set) = etcd::rolling_set(owner, observed)
+    {
+        let why = format!("the pods of StatefulSet {set} are being replaced");
+        report = StatusReport::working(true, Reason::Rolling, why);
+    }
     // Once nothing else is under way, so that it hides no trouble of pods.
     if let Some(why) = services.conflict.filter(|_| report.reason == Reason::AsSpecified) {
         report = StatusReport::stalled(true, Reason::Conflict, why);
