@@ -2,6 +2,7 @@
 
 mod facts;
 mod view;
+mod workloads;
 
 use std::time::Duration;
 

@@ -16,7 +16,10 @@ use geminga_operator::{
 };
 use geminga_runtime::clock::{Clock, SystemClock};
 use k8s_openapi::{
-    api::core::v1::{Event, Pod},
+    api::{
+        apps::v1::StatefulSet,
+        core::v1::{Event, Pod},
+    },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
     jiff::Timestamp,
 };
@@ -24,6 +27,7 @@ use kube::{ResourceExt, api::ListParams};
 use serde::Serialize;
 
 use super::super::access::{Access, Namespaced, all, if_offered, words};
+use super::workloads::{ETCD_SELECTOR, Workloads};
 use crate::{Code, Failure, output};
 
 /// Warnings that are shown, the latest.
@@ -195,6 +199,30 @@ impl Said {
         }
     }
 
+    /// Corrects a cluster's stored conditions by what Kubernetes shows now.
+    fn correct(&mut self, workloads: &Workloads<'_>) {
+        let etcd_outage = workloads.etcd_outage();
+        if !self.is_ready() && !self.is_stopped() {
+            if let Some(why) =
+                etcd_outage.filter(|_| !self.stalled && self.reason != Some(Reason::PodFailing))
+            {
+                self.message = format!("{why}; {}", self.message);
+            }
+        } else if self.is_ready()
+            && let Some(why) = etcd_outage.or_else(|| workloads.outage())
+        {
+            (self.ready, self.reconciling) = (ConditionStatus::False, true);
+            (self.reason, self.message) = (Some(Reason::PodFailing), why);
+        } else if !self.reconciling
+            && let Some((reason, why)) = workloads.unfinished()
+        {
+            (self.reconciling, self.message) = (true, why);
+            if !self.is_stopped() {
+                self.reason = Some(reason);
+            }
+        }
+    }
+
     fn is_ready(&self) -> bool {
         self.ready == ConditionStatus::True && !self.stalled
     }
@@ -251,8 +279,9 @@ impl State {
             return Err(Failure::new(Code::NotFound, words, "geminga kube status -A"));
         }
         let pods = pods(access).await;
+        let sets = if_offered(all(&access.api::<StatefulSet>(), ETCD_SELECTOR).await)?;
         for cluster in clusters.iter().filter(|cluster| ours(&cluster.name_any())) {
-            state.clusters.push(cluster_state(cluster, &pools, &pods));
+            state.clusters.push(cluster_state(cluster, &pools, &pods, &sets));
         }
         let there = |pool: &BookiePool| {
             clusters.iter().any(|cluster| {
@@ -377,7 +406,12 @@ impl State {
     }
 }
 
-fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -> Cluster {
+fn cluster_state(
+    cluster: &GemingaCluster,
+    pools: &[BookiePool],
+    pods: &[Pod],
+    sets: &[StatefulSet],
+) -> Cluster {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let status = cluster.status.clone().unwrap_or_default();
     let ours = |pool: &&BookiePool| {
@@ -388,7 +422,14 @@ fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -
         pod.labels().get(CLUSTER_LABEL) == Some(&name)
             && pod.namespace().unwrap_or_default() == namespace
     };
-    let said = Said::of(&cluster.metadata, &status.conditions);
+    let workloads = Workloads::of(cluster, pods, sets);
+    let mut said = Said::of(&cluster.metadata, &status.conditions);
+    said.correct(&workloads);
+    // The first pod is the next step. Without etcd the others cannot be ready.
+    let mut listed: Vec<&Pod> = pods.iter().filter(of).collect();
+    let at = if workloads.etcd_outage().is_some() { 0 } else { listed.len() };
+    listed.splice(at..at, workloads.etcd.iter().copied());
+    let brokers_ready = workloads.brokers_ready().unwrap_or(status.brokers.ready);
     let under_way =
         [Reason::Rolling, Reason::RollBlocked, Reason::WaitingForBookies, Reason::ChangingSecurity]
             .map(Option::Some);
@@ -398,13 +439,13 @@ fn cluster_state(cluster: &GemingaCluster, pools: &[BookiePool], pods: &[Pod]) -
         namespace: namespace.clone(),
         image: cluster.spec.image.clone(),
         images_running: pods.iter().filter(of).filter_map(image).collect(),
-        brokers: Count { ready: status.brokers.ready, wanted: cluster.spec.brokers.replicas },
+        brokers: Count { ready: brokers_ready, wanted: cluster.spec.brokers.replicas },
         bookies: Count {
             ready: status.bookies,
             wanted: pools.iter().map(|pool| pool.bookies.wanted).sum(),
         },
         under_replicated_ledgers: status.under_replicated_ledgers,
-        pods_not_ready: pods.iter().filter(of).filter_map(pod_trouble).collect(),
+        pods_not_ready: listed.into_iter().filter_map(pod_trouble).collect(),
         hold_ends_at: status.upgrade.finished_at_ms.and_then(|at_ms| {
             let end_ms = at_ms.saturating_add(cluster.spec.finalize_upgrade_after_ms());
             Some(Timestamp::from_second(end_ms / 1_000).ok()?.to_string())
@@ -430,15 +471,20 @@ fn pool_state(pool: &BookiePool) -> Pool {
     }
 }
 
-/// The pods of all clusters. If the user may not read them, the rest of the status is shown without them.
+/// The pods of all clusters and of their etcd. If the user may not read them, the rest of the status is shown without them.
 async fn pods(access: &Access) -> Vec<Pod> {
-    match all(&access.api::<Pod>(), CLUSTER_LABEL).await {
-        Ok(pods) => pods,
-        Err(error) => {
-            output::note(&format!("pods are not shown: {}", words(&error)));
-            Vec::new()
+    let mut found = Vec::new();
+    // Labels that a user adds can make a pod match both.
+    for selector in [CLUSTER_LABEL.to_owned(), format!("{ETCD_SELECTOR},!{CLUSTER_LABEL}")] {
+        match all(&access.api::<Pod>(), &selector).await {
+            Ok(pods) => found.extend(pods),
+            Err(error) => {
+                output::note(&format!("pods are not shown: {}", words(&error)));
+                break;
+            }
         }
     }
+    found
 }
 
 fn pod_trouble(pod: &Pod) -> Option<PodTrouble> {
@@ -460,6 +506,7 @@ async fn warnings(access: &Access, state: &State, name: Option<&str>) -> Vec<War
     for cluster in &state.clusters {
         named.push(cluster.name.as_str());
         parts.push(format!("{}-broker", cluster.name));
+        parts.push(format!("{}-etcd", cluster.name));
         for pool in &cluster.pools {
             named.push(pool.name.as_str());
             parts.push(format!("{}-bookie", pool.name));
@@ -505,3 +552,6 @@ fn warning(event: Event, now_s: i64) -> Warning {
         times,
     }
 }
+
+#[cfg(test)]
+mod tests;
