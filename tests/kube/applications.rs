@@ -1,7 +1,7 @@
 //! GemingaAccess as the manual shows it, with an operator that watches only its own namespace.
 
 use async_trait::async_trait;
-use geminga_client::{Admin, Client, Error, Message, Reason, topic_name};
+use geminga_client::{Admin, Client, Error, Message, Reason};
 use geminga_operator::{
     crd::{AUDIENCE, CLUSTER_ACCOUNT},
     server::{ServerError, Users},
@@ -226,9 +226,8 @@ async fn without_auth_the_secret_has_the_addresses(release: &Release) {
 async fn the_secret_is_all_that_a_client_needs(shop: &Team<'_>) -> Entries {
     let release = shop.release;
     release.kubernetes.settles("TopicNamespace", "shop", "True", "AsSpecified").await;
+    release.kubernetes.settles("Topic", "orders", "True", "AsSpecified").await;
     let secret = shop.secret("orders", |secret| secret.contains_key("token")).await;
-    let admin = release.application(&secret).await.admin();
-    admin.create_topic(&topic_name(TOPIC).expect("a name"), 1).await.expect("it may declare");
     assert_eq!(release.publish(&secret).await, Ok(()));
     assert_eq!(release.logins(&secret).await, ALL);
     let login = format!("k8s.shop.orders:{}", secret["password"]);
