@@ -24,6 +24,10 @@ impl Controlled for GemingaConnection {
         context: &Context,
     ) -> Result<Planned<Infallible, GemingaConnectionStatus>, Error> {
         let mut status = self.before();
+        // The new spec may name another cluster.
+        if status.observed_generation != marks.generation {
+            status.cluster_id = None;
+        }
         let report = if marks.paused {
             StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
         } else {

@@ -144,6 +144,9 @@ pub struct MirrorStatus {
     /// The last state that the server reported, such as copying or writable; absent: it does not have the mirror yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
+    /// The id of the cluster that accepted this object. Its ownership holds only there; absent: not known yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// At the last reconciliation, the copy had all that the source had this long before; absent: unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_seconds: Option<i64>,

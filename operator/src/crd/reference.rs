@@ -85,6 +85,9 @@ pub struct ResourceStatus {
     /// The full name of the resource that this object owns on the server; empty while it owns none.
     #[serde(default)]
     pub server_name: String,
+    /// The id of the cluster that accepted this object. Its ownership holds only there; absent: not known yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// The policies that this object has set. A policy that is removed from the spec is unset on the server. The entries
     /// spec.partitioner and spec.type record that those fields have been applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

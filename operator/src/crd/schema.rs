@@ -119,6 +119,9 @@ pub struct SchemaStatus {
     /// The namespace and the subject that this object owns on the server; empty while it owns none.
     #[serde(default)]
     pub server_name: String,
+    /// The id of the cluster that accepted this object. Its ownership holds only there; absent: not known yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// The subject's version that this object was last found as.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,

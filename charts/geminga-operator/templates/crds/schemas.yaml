@@ -158,6 +158,10 @@ spec:
             description: The observed state of a schema.
             nullable: true
             properties:
+              clusterId:
+                description: "The id of the cluster that accepted this object. Its ownership holds only there; absent: not known yet."
+                nullable: true
+                type: string
               conditions:
                 default: []
                 description: Ready, Reconciling and Stalled.

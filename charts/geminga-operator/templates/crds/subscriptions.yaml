@@ -225,6 +225,10 @@ spec:
             description: The observed state of a resource on the server.
             nullable: true
             properties:
+              clusterId:
+                description: "The id of the cluster that accepted this object. Its ownership holds only there; absent: not known yet."
+                nullable: true
+                type: string
               conditions:
                 default: []
                 description: Ready, Reconciling and Stalled.

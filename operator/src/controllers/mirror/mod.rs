@@ -32,6 +32,13 @@ impl Controlled for Mirror {
 
     async fn plan(&self, marks: &Marks, context: &Context) -> Result<Plan, Error> {
         if marks.deleting_since_ms.is_none()
+            && let Some(report) =
+                ownership::moved(&ownership::declaration(self), marks, context).await?
+        {
+            let status = if marks.paused { self.before() } else { MirrorStatus::default() };
+            return Ok(Plan { actions: Vec::new(), status, report });
+        }
+        if marks.deleting_since_ms.is_none()
             && let Some(planned) = not_owned(self, marks, context).await
         {
             return Ok(planned);
@@ -42,7 +49,7 @@ impl Controlled for Mirror {
             StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
         } else {
             match observe(self, context).await {
-                Ok(Some(observed)) => return Ok(plan(self, observed)),
+                Ok(Some(observed)) => return claim(self, plan(self, observed), context).await,
                 Ok(None) => {
                     let why = "the cluster that spec.clusterRef names does not exist";
                     StatusReport::working(false, Reason::ClusterNotFound, why)
@@ -66,6 +73,19 @@ impl Controlled for Mirror {
         let server = context.reach(&namespace, &self.spec.cluster_ref).await?.server()?;
         Ok(server.set_mirror(action.request.clone(), action.exists).await?)
     }
+}
+
+/// Ties an owner's plan to the cluster that it was made for.
+#[boxed]
+async fn claim(object: &Mirror, mut planned: Plan, context: &Context) -> Result<Plan, Error> {
+    let me = ownership::declaration(object);
+    if !planned.actions.is_empty()
+        && let Some(report) = ownership::misdirected(&me, &object.spec.cluster_ref, context).await?
+    {
+        return Ok(Plan { actions: Vec::new(), status: object.before(), report });
+    }
+    planned.status.cluster_id = ownership::accepted_by(&me, true, context).await?;
+    Ok(planned)
 }
 
 /// The plan of an object that does not own its mirror.

@@ -60,7 +60,7 @@ pub struct Declaration {
     pub cluster: ObjectId,
     /// The resource's kind and full name, such as `topic public/default/orders`.
     pub resource: String,
-    /// The resources that it is deleted with.
+    /// The resources that it is deleted with, or that hold its dead letters.
     pub within: Vec<String>,
     /// Another resource that its deletion may delete: a queue's topic.
     pub takes: Option<String>,
@@ -68,6 +68,8 @@ pub struct Declaration {
     pub settings: Option<BTreeMap<String, String>>,
     /// Its status says that it owns the resource, and it is not being deleted.
     pub is_owner: bool,
+    /// The id of the cluster that its status is about. None: not recorded, so that is whichever cluster it names.
+    pub accepted_by: Option<String>,
     /// It is being deleted, and so no longer asks for the resource.
     pub is_deleting: bool,
 }
@@ -97,6 +99,7 @@ impl Declaration {
             takes,
             settings: (kind == "Schema").then(|| subject_settings(spec)),
             is_owner: has_claimed && !is_deleting,
+            accepted_by: status["clusterId"].as_str().map(str::to_owned),
             is_deleting,
         })
     }
@@ -136,6 +139,8 @@ fn names(kind: &str, object: &str, spec: &Value) -> Option<(String, Vec<String>,
         "Topic" => format!("topic {namespace}/{name}"),
         "Subscription" => {
             within = path(text("topic"));
+            let default = format!("{}~{name}~dlq", text("topic"));
+            within.extend(path(spec["deadLetterTopic"].as_str().unwrap_or(&default)));
             format!("subscription {} {name}", text("topic"))
         }
         "Schema" => format!("subject {namespace} {}", spec["subject"].as_str().unwrap_or(object)),
@@ -237,6 +242,15 @@ impl ClusterIdentity {
             id,
             addresses: servers.filter_map(Value::as_str).chain(brokers).map(address).collect(),
         }
+    }
+
+    /// Of a connection. A status about an earlier spec may have the id of a server that it no longer names.
+    pub(super) fn of_connection(meta: &ObjectMeta, object: &Value) -> Self {
+        let identity = Self::of(object, None);
+        if object["status"]["observedGeneration"].as_i64() == meta.generation {
+            return identity;
+        }
+        Self { addresses: identity.addresses, ..Self::default() }
     }
 }
 

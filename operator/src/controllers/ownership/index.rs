@@ -116,7 +116,7 @@ impl Index {
     pub(super) fn settings_of_others(&self, me: &Declaration) -> BTreeSet<String> {
         let owners = self
             .others(&self.by_resource, &me.resource, me)
-            .filter(|other| other.is_owner && self.is_same_server(me, other) == Some(true));
+            .filter(|other| self.has_claim(other) && self.is_same_server(me, other) == Some(true));
         owners
             .filter_map(|other| other.settings.as_ref())
             .flat_map(BTreeMap::keys)
@@ -127,7 +127,34 @@ impl Index {
     /// The other object that owns this one's resource.
     #[must_use]
     pub fn owner(&self, me: &Declaration) -> Option<ObjectId> {
-        owner_among(me, self.rivals(me))
+        self.owner_among(me, self.rivals(me))
+    }
+
+    /// An owner stays the owner. If several objects say that they are, it is the oldest, and then the first by namespace and name.
+    pub(super) fn owner_among<'a>(
+        &self,
+        me: &'a Declaration,
+        rivals: impl Iterator<Item = &'a Declaration>,
+    ) -> Option<ObjectId> {
+        let contenders = rivals.filter(|rival| me.contends_with(rival)).chain([me]);
+        let owners = contenders.filter(|one| self.has_claim(one));
+        let owner = owners.min_by_key(|&one| (one.created_s, &one.id))?;
+        (owner.id != me.id).then(|| owner.id.clone())
+    }
+
+    /// Whether the object is known to reach another cluster than the one that accepted it.
+    pub(super) fn has_moved(&self, one: &Declaration) -> bool {
+        let ids = one.accepted_by.as_ref().zip(self.reached_id(one));
+        ids.is_some_and(|(accepted, reached)| accepted != reached)
+    }
+
+    /// The id of the cluster that the object reaches now.
+    pub(super) fn reached_id(&self, one: &Declaration) -> Option<&String> {
+        self.id_of(self.clusters.get(&one.cluster)?)
+    }
+
+    fn has_claim(&self, one: &Declaration) -> bool {
+        one.is_owner && !self.has_moved(one)
     }
 
     /// The object that keeps this one's resource from being deleted. Any declaration counts, whether or not it owns anything.
@@ -174,19 +201,22 @@ impl Index {
 
     /// None: it is not known.
     fn is_same_server(&self, one: &Declaration, other: &Declaration) -> Option<bool> {
-        let (one, other) = (&one.cluster, &other.cluster);
-        if one == other {
+        if one.cluster == other.cluster {
             return Some(true);
         }
-        if let (Some(one), Some(other)) = (self.clusters.get(one), self.clusters.get(other)) {
-            if let (Some(one), Some(other)) = (self.id_of(one), self.id_of(other)) {
-                return Some(one == other);
-            }
-            if share_address(one, other) {
-                return Some(true);
-            }
+        let (ours, theirs) = (self.reached_id(one), self.reached_id(other));
+        if let (Some(ours), Some(theirs)) = (ours, theirs) {
+            return Some(ours == theirs);
         }
-        (one.kind == CLUSTER && other.kind == CLUSTER).then_some(false)
+        // An object that is cut off is still on the cluster that accepted it.
+        let ids = ours.or(one.accepted_by.as_ref()).zip(theirs.or(other.accepted_by.as_ref()));
+        let clusters = self.clusters.get(&one.cluster).zip(self.clusters.get(&other.cluster));
+        if ids.is_some_and(|(ours, theirs)| ours == theirs)
+            || clusters.is_some_and(|(ours, theirs)| share_address(ours, theirs))
+        {
+            return Some(true);
+        }
+        (one.cluster.kind == CLUSTER && other.cluster.kind == CLUSTER).then_some(false)
     }
 
     /// Its own id, or else the one that another object has got from the same address.
@@ -194,17 +224,6 @@ impl Index {
         let mut same = self.clusters.values().filter(|other| share_address(cluster, other));
         cluster.id.as_ref().or_else(|| same.find_map(|other| other.id.as_ref()))
     }
-}
-
-/// An owner stays the owner. If several objects say that they are, it is the oldest, and then the first by namespace and name.
-pub(super) fn owner_among<'a>(
-    me: &'a Declaration,
-    rivals: impl Iterator<Item = &'a Declaration>,
-) -> Option<ObjectId> {
-    let owners =
-        rivals.filter(|rival| me.contends_with(rival)).chain([me]).filter(|one| one.is_owner);
-    let owner = owners.min_by_key(|&one| (one.created_s, &one.id))?;
-    (owner.id != me.id).then(|| owner.id.clone())
 }
 
 fn share_address(one: &ClusterIdentity, other: &ClusterIdentity) -> bool {

@@ -4,6 +4,9 @@
 //! rights there. Its status records that. So an owner that is paused, invalid or cut off stays the owner, and an object that never
 //! worked blocks nobody. Reconciliations of one resource take turns ([`turn_name`]), so two objects cannot claim it at once.
 //!
+//! The status also records that cluster's id, and holds only there. An object that reaches another cluster ([`moved`]) first drops
+//! its status and its finalizer, and then is a new object there.
+//!
 //! Schemas share their subject, since each adds its own version. They are rivals only if they give a setting different values.
 //!
 //! `declaration.rs` and `index.rs` decide, `watched.rs` reads Kubernetes, and this file asks the server.
@@ -26,9 +29,12 @@ pub use self::{
     declaration::{ClusterIdentity, Declaration, ObjectId},
     index::{Index, Ownership, Spared},
 };
-use super::context::{Context, Error, Reached};
+use super::{
+    context::{Context, Error, Reached},
+    marks::Marks,
+};
 use crate::{
-    crd::ClusterRef,
+    crd::{ClusterKind, ClusterRef, Reason, StatusReport},
     server::{Server, ServerError},
 };
 
@@ -91,11 +97,74 @@ pub(super) async fn ownership(
     let rivals: Vec<ObjectId> = index.lock().rivals(me).map(|rival| rival.id.clone()).collect();
     for rival in rivals {
         let rival = read(&rival, context).await?;
-        if let Some(owner) = index::owner_among(me, rival.iter()) {
+        if let Some(owner) = index.lock().owner_among(me, rival.iter()) {
             return Ok(other(owner));
         }
     }
     Ok(part)
+}
+
+/// The report of an object that reaches another cluster than the one that accepted it.
+#[boxed]
+pub(super) async fn moved(
+    me: &Declaration,
+    marks: &Marks,
+    context: &Context,
+) -> Result<Option<StatusReport>, Error> {
+    if me.accepted_by.is_none() {
+        return Ok(None);
+    }
+    let index = context.turns.declarations().index(&me.id.namespace, context).await?;
+    let has_moved = index.lock().has_moved(me);
+    Ok(has_moved.then(|| {
+        if marks.paused {
+            StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
+        } else {
+            other_cluster()
+        }
+    }))
+}
+
+/// The report of an object whose steps were planned for another cluster than the one that answers. The index may lag behind a
+/// connection's spec, so the server is asked before anything is changed on it.
+#[boxed]
+pub(super) async fn misdirected(
+    me: &Declaration,
+    cluster: &ClusterRef,
+    context: &Context,
+) -> Result<Option<StatusReport>, Error> {
+    if cluster.kind != ClusterKind::GemingaConnection {
+        return Ok(None);
+    }
+    let Reached::Server(server) = context.reach(&me.id.namespace, cluster).await? else {
+        return Ok(None);
+    };
+    // Not every account may read the id.
+    let Ok(facts) = server.cluster().await else { return Ok(None) };
+    let index = context.turns.declarations().index(&me.id.namespace, context).await?;
+    let mut index = index.lock();
+    index.learn(&me.cluster, facts.id);
+    let is_taken = !me.is_deleting && index.owner(me).is_some();
+    Ok((is_taken || index.has_moved(me)).then(other_cluster))
+}
+
+fn other_cluster() -> StatusReport {
+    let why = "spec.clusterRef now leads to another cluster, where this object begins as a new one";
+    StatusReport::working(false, Reason::ClusterNotFound, why)
+}
+
+/// The `clusterId` of the next status. A recorded one stays, also without a claim, since the recorded policies belong to it too.
+#[boxed]
+pub(super) async fn accepted_by(
+    me: &Declaration,
+    has_claim: bool,
+    context: &Context,
+) -> Result<Option<String>, Error> {
+    if me.accepted_by.is_some() || !has_claim {
+        return Ok(me.accepted_by.clone());
+    }
+    let index = context.turns.declarations().index(&me.id.namespace, context).await?;
+    Ok(index.lock().reached_id(me).cloned())
 }
 
 /// The names of the settings that other objects give this one's subject.

@@ -21,6 +21,17 @@ fn owning(declaration: Declaration) -> Declaration {
     Declaration { is_owner: true, ..declaration }
 }
 
+/// The Topic orders as its status shows it once the cluster with this id has accepted it.
+fn accepted(namespace: &str, id: Option<&str>) -> Declaration {
+    let meta = json!({"namespace": namespace, "name": "orders"});
+    let topic = json!({
+        "spec": {"clusterRef": {"kind": "GemingaConnection", "name": "it"}},
+        "status": {"serverName": "public/default/orders", "clusterId": id},
+    });
+    let meta = serde_json::from_value(meta).expect("metadata");
+    Declaration::of("Topic", &meta, &topic).expect("a declaration")
+}
+
 fn connect(index: &mut Index, namespace: &str, server: &str, id: Option<&str>) {
     let connection = json!({"spec": {"servers": [server]}, "status": {"clusterId": id}});
     index.put_cluster(orders(namespace).cluster, ClusterIdentity::of(&connection, None));
@@ -59,6 +70,60 @@ fn of_two_owners_the_older_stays_and_then_the_first_by_name() {
     let b = Declaration { created_s: 0, ..b };
     let index = index_of(&[&a, &b]);
     assert_eq!((index.owner(&a), index.owner(&b)), (Some(b.id.clone()), None));
+}
+
+#[test]
+fn a_claim_holds_only_on_the_cluster_that_accepted_it() {
+    let staging = Declaration { created_s: 0, ..accepted("c", Some("2")) };
+    for production in [accepted("a", Some("1")), accepted("a", None)] {
+        let mut index = index_of(&[&staging, &production]);
+        assert!(!index.has_moved(&staging));
+        connect(&mut index, "c", "http://a.example:8650", Some("1"));
+        assert_eq!(index.owner(&production), None);
+        assert_eq!(index.owner(&staging), Some(production.id.clone()));
+        assert!(index.has_moved(&staging) && !index.has_moved(&production));
+    }
+}
+
+#[test]
+fn an_owner_without_a_recorded_id_keeps_its_claim() {
+    let older = Declaration { created_s: 0, ..accepted("b", None) };
+    let newer = accepted("a", Some("1"));
+    assert_eq!(index_of(&[&older, &newer]).owner(&newer), Some(older.id.clone()));
+}
+
+#[test]
+fn an_edited_connection_has_no_id_until_its_status_follows() {
+    let connection = json!({"status": {"clusterId": "2", "observedGeneration": 1}});
+    let id_at = |generation: i64| {
+        let meta = serde_json::from_value(json!({"generation": generation})).expect("metadata");
+        ClusterIdentity::of_connection(&meta, &connection).id
+    };
+    assert_eq!((id_at(1), id_at(2)), (Some("2".to_owned()), None));
+}
+
+#[test]
+fn an_owner_whose_connection_is_deleted_stays_the_owner() {
+    let (a, b, c) = (accepted("a", Some("1")), orders("b"), orders("c"));
+    let mut index = index_of(&[&a, &b, &c]);
+    index.remove(&a.cluster);
+    assert_eq!([&a, &b, &c].map(|one| index.owner(one)), [None, Some(a.id.clone()), None]);
+}
+
+#[test]
+fn a_deletion_spares_the_dead_letter_topic_of_a_subscription() {
+    let topic = "acme/shop/jobs";
+    let named = json!({"topic": topic, "deadLetterTopic": "public/default/orders"});
+    let default = json!({"namespace": "acme/shop", "name": "jobs~work~dlq"});
+    for (deleted, spec) in [
+        (orders("a"), named.clone()),
+        (object("TopicNamespace a/default", json!({"tenant": "public"})), named),
+        (object("Topic a/dead", default), json!({"topic": topic})),
+    ] {
+        let index = index_of(&[&deleted, &object("Subscription b/work", spec)]);
+        let needed = Spared::Needed("Subscription b/work".into());
+        assert_eq!(index.spares(&deleted), Some(needed), "{deleted:?}");
+    }
 }
 
 #[test]

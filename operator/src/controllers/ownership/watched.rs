@@ -291,8 +291,13 @@ fn is_cluster(kind: &str) -> bool {
 fn put(index: &mut Index, kind: &str, object: &DynamicObject, context: &Context) -> Vec<ObjectId> {
     if is_cluster(kind) {
         let id = ObjectId::of(kind, &object.metadata);
-        let brokers = (kind == CLUSTER).then(|| (context.address)(&id.namespace, &id.name));
-        index.put_cluster(id, ClusterIdentity::of(&object.data, brokers.as_deref()));
+        let identity = if kind == CLUSTER {
+            let brokers = (context.address)(&id.namespace, &id.name);
+            ClusterIdentity::of(&object.data, Some(&brokers))
+        } else {
+            ClusterIdentity::of_connection(&object.metadata, &object.data)
+        };
+        index.put_cluster(id, identity);
         return Vec::new();
     }
     let declaration = Declaration::of(kind, &object.metadata, &object.data);

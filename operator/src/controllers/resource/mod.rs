@@ -13,7 +13,7 @@ use kube::ResourceExt;
 
 use self::{
     observe::{observe, observe_deleted},
-    plan::{Action, Observed, Target, grace, is_field, plan},
+    plan::{Action, Observed, Target, after_move, grace, is_field, plan},
 };
 use super::{
     context::{Context, Error},
@@ -90,6 +90,10 @@ async fn planned(
     before: ResourceStatus,
     context: &Context,
 ) -> Result<Planned<Action, ResourceStatus>, Error> {
+    if let Some(report) = ownership::moved(me, marks, context).await? {
+        let (actions, status) = after_move(marks, before);
+        return Ok(Planned { actions, status, report });
+    }
     // Kubernetes does not notice a renamed argument when it compares a binding with its earlier version.
     let wish = wish.and_then(|wish| {
         let was = &before.server_name;
@@ -127,6 +131,12 @@ async fn planned(
         }
     };
     let decided = plan(&wish, marks, &before, &observed, now);
+    let lets_go = |action: &Action| matches!(action, Action::RemoveFinalizer | Action::Keep(_));
+    if !decided.actions.iter().all(lets_go)
+        && let Some(report) = ownership::misdirected(me, cluster, context).await?
+    {
+        return Ok(Planned { actions: Vec::new(), status: before, report });
+    }
     if let Some(report) = check::refusal(&decided.actions, namespace, cluster, context).await? {
         return Ok(Planned { actions: Vec::new(), status: before, report });
     }
@@ -140,6 +150,7 @@ async fn planned(
     let name = wish.map_or_else(|_| before.server_name.clone(), |w| w.resource.full_name());
     let status = ResourceStatus {
         server_name: if decided.is_owner { name } else { String::new() },
+        cluster_id: ownership::accepted_by(me, decided.is_owner, context).await?,
         managed_policies: decided.managed_policies,
         removed_policies: decided.removed_policies,
         ..ResourceStatus::default()

@@ -309,6 +309,18 @@ pub fn plan(
     Plan { actions, report, managed_policies, removed_policies, is_owner: may_own }
 }
 
+/// The steps and the status of an object that reaches another cluster than the one that accepted it. Nothing that it has recorded
+/// holds there, and its deletion must delete nothing there.
+pub(super) fn after_move(marks: &Marks, before: ResourceStatus) -> (Vec<Action>, ResourceStatus) {
+    let is_deleting = marks.deleting_since_ms.is_some();
+    let actions = Vec::from_iter(marks.finalizer.then_some(Action::RemoveFinalizer));
+    match (is_deleting, marks.paused) {
+        (true, _) => (actions, before),
+        (false, true) => (Vec::new(), before),
+        (false, false) => (actions, ResourceStatus::default()),
+    }
+}
+
 /// Whether this name among the policies of a status stands for a field of the spec.
 pub(super) fn is_field(name: &str) -> bool {
     name == PARTITIONER || name == TYPE
@@ -448,5 +460,28 @@ fn deletion(
                 Action::Delete { resource: wish.resource.clone(), last_try: waited >= LET_GO };
             plan(vec![delete, Action::RemoveFinalizer], "deleted on the server")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::api::ObjectMeta;
+
+    use super::*;
+
+    #[test]
+    fn an_object_takes_neither_its_policies_nor_its_deletion_to_another_cluster() {
+        let before = ResourceStatus {
+            server_name: "public/default/orders".into(),
+            cluster_id: Some("2".into()),
+            managed_policies: vec!["ttl_ms".into()],
+            ..ResourceStatus::default()
+        };
+        let marks = || Marks { finalizer: true, ..Marks::of(&ObjectMeta::default()) };
+        let after = |marks: Marks| after_move(&marks, before.clone());
+        assert_eq!(after(marks()), (vec![Action::RemoveFinalizer], ResourceStatus::default()));
+        let deleted = Marks { deleting_since_ms: Some(0), ..marks() };
+        assert_eq!(after(deleted).0, [Action::RemoveFinalizer]);
+        assert_eq!(after(Marks { paused: true, ..marks() }), (Vec::new(), before.clone()));
     }
 }

@@ -45,6 +45,10 @@ impl Controlled for Schema {
         let (wish, cluster) = (SchemaWish::of(self), &self.spec.cluster_ref);
         let (me, mut part) = (ownership::declaration(self), Ownership::Owner);
         if marks.deleting_since_ms.is_none() {
+            if let Some(report) = ownership::moved(&me, marks, context).await? {
+                let status = if marks.paused { self.before() } else { SchemaStatus::default() };
+                return Ok(Plan { actions: Vec::new(), status, report });
+            }
             let rights = wish.as_ref().map(SchemaWish::rights).unwrap_or_default();
             let is_idle = marks.paused || wish.is_err();
             part = ownership::ownership(&me, cluster, &rights, is_idle, context).await?;
@@ -63,6 +67,11 @@ impl Controlled for Schema {
                 plan(&wish, &before, &observe(self, &wish, context).await?)
             }
         };
+        if !planned.actions.is_empty()
+            && let Some(report) = ownership::misdirected(&me, cluster, context).await?
+        {
+            planned = only(report);
+        }
         let namespace = self.namespace().unwrap_or_default();
         if !planned.actions.is_empty()
             && let Some(report) =
@@ -73,6 +82,8 @@ impl Controlled for Schema {
         if part != Ownership::Owner {
             planned.status.server_name.clear();
         }
+        let has_claim = !planned.status.server_name.is_empty();
+        planned.status.cluster_id = ownership::accepted_by(&me, has_claim, context).await?;
         Ok(planned)
     }
 
