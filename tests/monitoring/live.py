@@ -148,7 +148,7 @@ def lacking(prometheus: Prometheus, *queries: str) -> Iterator[str]:
 
 
 def make_traffic(processes: Processes, geminga: str) -> None:
-    """`billing` has no consumer, `mail` a delayed message, `audit` a rate limit, and `parser` a poison message."""
+    """`billing` has no consumer, `mail` a delayed message, and `audit` a rate limit."""
 
     def produce(topic: str, lines: int, *flags: str) -> None:
         subprocess.run([geminga, "produce", topic, *flags], input=b"order\n" * lines, check=True, timeout=60)
@@ -169,6 +169,10 @@ def make_traffic(processes: Processes, geminga: str) -> None:
 
     shipped.run(geminga, "topic", "create", "unparsable")
     produce("unparsable", 1)
+
+
+def keep_failing(processes: Processes, geminga: str) -> None:
+    """`parser` gets a poison message. During each backoff it counts as a delayed one."""
     flags = ["--subscription=parser", "--from=earliest", "--then=release"]
     processes.start("parser", geminga, "consume", "unparsable", *flags)
 
@@ -278,6 +282,7 @@ def main(geminga: str, etcd: str, prometheus_executable: str) -> None:
                 "sum(geminga_broker_dispatch_delayed) == 1",
             ]
             shipped.conclude(processes.until_none(lambda: lacking(prometheus, *before)), "the cluster is scraped")
+            keep_failing(processes, geminga)
             make_trouble(geminga)
 
             def faults() -> Iterator[str]:
