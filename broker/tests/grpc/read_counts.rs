@@ -1,5 +1,5 @@
 //! Bytes that bookies read for each byte that clients get from a backlog. `--nocapture` prints the ratios. Kafka's fetches and share
-//! groups are counted in `kafka/share.rs`.
+//! groups are counted in `kafka/share/records.rs`.
 
 use std::time::Duration;
 

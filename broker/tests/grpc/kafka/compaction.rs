@@ -4,7 +4,7 @@ use geminga_metadata::{MetadataStore, Op, Txn};
 use geminga_proto::{admin::v1::CompactTopicRequest, ids::SegmentId, storage::v1 as storage};
 use prost::Message;
 
-use super::{keys::upgrade, share::only_in_view, *};
+use super::{keys::upgrade, share::records::only_in_view, *};
 use crate::harness::{Cluster, eventually};
 
 /// A batch that sets one key twice.
