@@ -81,16 +81,19 @@ fn write_keys(directory: &Path) -> String {
 impl Kubernetes {
     /// An API server with Geminga's kinds, and the operator's account with the permissions of its chart.
     pub(crate) async fn start() -> Self {
+        Self::start_with("--set=connectionAccounts={team}").await
+    }
+
+    /// As [`Self::start`], for an operator that watches all namespaces.
+    pub(crate) async fn start_for_all_namespaces() -> Self {
+        Self::start_with("--set=watchNamespace=*").await
+    }
+
+    async fn start_with(values: &str) -> Self {
         let kubernetes = Self::bare().await;
         kubernetes.define().await;
         // A permission that the chart lacks fails the tests.
-        let rbac = [
-            "--namespace",
-            NAMESPACE,
-            "--set=connectionAccounts={team}",
-            "--show-only",
-            "templates/rbac.yaml",
-        ];
+        let rbac = ["--namespace", NAMESPACE, values, "--show-only", "templates/rbac.yaml"];
         for object in documents(&rendered(ACCOUNT, OPERATOR, &rbac).expect("the chart renders")) {
             kubernetes.make(&object).await;
         }
@@ -181,8 +184,12 @@ impl Kubernetes {
         let (group, version) =
             text("/apiVersion").split_once('/').unwrap_or(("", text("/apiVersion")));
         let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, text("/kind")));
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(self.client.clone(), text("/metadata/namespace"), &kind);
+        let api: Api<DynamicObject> = match text("/kind") {
+            "Namespace" | "ClusterRole" | "ClusterRoleBinding" => {
+                Api::all_with(self.client.clone(), &kind)
+            }
+            _ => Api::namespaced_with(self.client.clone(), text("/metadata/namespace"), &kind),
+        };
         let params = PatchParams::apply("test");
         let done = api.patch(text("/metadata/name"), &params, &Patch::Apply(object)).await;
         done.unwrap_or_else(|error| panic!("{object} is refused: {error}"));
@@ -238,8 +245,12 @@ impl Kubernetes {
 
     /// The API for one of Geminga's kinds, as JSON.
     pub(crate) fn ours(&self, kind: &str) -> Api<DynamicObject> {
+        self.ours_in(NAMESPACE, kind)
+    }
+
+    pub(crate) fn ours_in(&self, namespace: &str, kind: &str) -> Api<DynamicObject> {
         let kind = GroupVersionKind::gvk("geminga.io", "v1alpha1", kind);
-        Api::namespaced_with(self.client.clone(), NAMESPACE, &ApiResource::from_gvk(&kind))
+        Api::namespaced_with(self.client.clone(), namespace, &ApiResource::from_gvk(&kind))
     }
 
     pub(crate) fn api<K>(&self) -> Api<K>
@@ -291,8 +302,20 @@ impl Kubernetes {
         status: &str,
         reason: &str,
     ) -> Value {
+        self.settles_in(NAMESPACE, kind, name, status, reason).await
+    }
+
+    pub(crate) async fn settles_in(
+        &self,
+        namespace: &str,
+        kind: &str,
+        name: &str,
+        status: &str,
+        reason: &str,
+    ) -> Value {
         eventually_ok(async || {
-            let object = self.get(kind, name).await.unwrap_or_default();
+            let found = self.ours_in(namespace, kind).get_opt(name).await;
+            let object = json!(found.expect("the API server answers"));
             let ready = condition(&object, "Ready");
             let fits = ready["observedGeneration"] == object["metadata"]["generation"]
                 && ready["status"] == status
@@ -312,10 +335,20 @@ impl Kubernetes {
     }
 
     pub(crate) fn operator_with(&self, id: &str, health: u16, resync_ms: u64) -> Process {
+        self.operator_of(Some(NAMESPACE), id, health, resync_ms)
+    }
+
+    /// It needs the permissions of [`Self::start_for_all_namespaces`].
+    pub(crate) fn operator_for_all_namespaces(&self, id: &str, health: u16) -> Process {
+        self.operator_of(None, id, health, 300)
+    }
+
+    fn operator_of(&self, watched: Option<&str>, id: &str, health: u16, resync_ms: u64) -> Process {
         let mut command = geminga();
         command
             .arg("operator")
-            .args(["--operator-id", id, "--operator-namespace", NAMESPACE])
+            .args(["--operator-id", id])
+            .args(watched.map(|namespace| format!("--operator-namespace={namespace}")))
             .args(["--operator-lease-namespace", NAMESPACE, "--operator-lease-ttl-ms", "3000"])
             .arg(format!("--operator-resync-ms={resync_ms}"))
             .args(["--log-format", "json"])

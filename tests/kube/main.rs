@@ -28,6 +28,7 @@ mod listeners;
 mod maintenance;
 mod mirrors;
 mod network;
+mod ownership;
 mod pools;
 mod resources;
 mod schemas;
