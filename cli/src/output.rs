@@ -281,6 +281,16 @@ fn cell(name: &str, value: &Value) -> String {
     }
 }
 
+/// As one word of a shell, in quotes only if it needs them.
+#[must_use]
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_-.:@".contains(c);
+    if word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

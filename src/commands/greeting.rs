@@ -2,6 +2,8 @@
 
 use std::{fmt::Write, net::SocketAddr, path::Path};
 
+use geminga_cli::output::shell_word;
+
 pub(super) struct Greeting<'a> {
     pub(super) listen: SocketAddr,
     /// The URL of the gRPC port.
@@ -40,23 +42,15 @@ impl Greeting<'_> {
     fn options(&self) -> String {
         let mut options = String::new();
         if !self.is_default_server {
-            let _ = write!(options, " --server {}", quoted(self.url));
+            let _ = write!(options, " --server {}", shell_word(self.url));
         }
         if self.url.starts_with("https:") {
             options += " --ca-file CA-FILE";
         }
         if let Some(file) = self.admin_token_file {
-            let _ = write!(options, " --token-file {}", quoted(&file.to_string_lossy()));
+            let _ = write!(options, " --token-file {}", shell_word(&file.to_string_lossy()));
         }
         options
-    }
-}
-
-/// One word for a shell.
-fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/.:_-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

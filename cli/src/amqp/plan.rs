@@ -197,9 +197,3 @@ fn tables(
     }
     (arguments, policy)
 }
-
-/// As one word of a shell.
-pub(super) fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:@".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}

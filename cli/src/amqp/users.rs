@@ -13,9 +13,9 @@ use serde_json::json;
 use super::{
     definitions::{Definitions, Permission, User},
     import::{Options, Report, refusal},
-    plan::{BUILT_IN, Note, quoted},
+    plan::{BUILT_IN, Note},
 };
-use crate::Failure;
+use crate::{Failure, output::shell_word};
 
 /// Different names get different principals, and none gets a tenant's user.
 pub(super) fn principal_of(name: &str) -> String {
@@ -101,7 +101,7 @@ pub(super) async fn import_permissions(
                     json!({"principal": grant.principal, "role": grant.role, "scope": grant.scope}),
                 );
             } else {
-                let who = quoted(&grant.principal);
+                let who = shell_word(&grant.principal);
                 notes.push(note(format!(
                     "run: geminga grant add {who} {} '{}'",
                     grant.role, grant.scope
@@ -193,7 +193,7 @@ async fn import_user(
             (Err(why), _) | (_, Err(why)) => return Ok(Err(why)),
         };
     let note = |why: String| Note::new("user", &user.name, why);
-    notes.extend(differences(user, &quoted(&name)).into_iter().map(note));
+    notes.extend(differences(user, &shell_word(&name)).into_iter().map(note));
     // `rabbitmqctl clear_password` leaves an empty hash.
     let is_cleared = credential.is_none() && user.password_hash.is_some();
     let keeps_passwords = match refusal(has_other_rights(admin, &principal).await)? {
@@ -204,7 +204,7 @@ async fn import_user(
         notes.push(note(format!(
             "it has other rights here, by a grant or auth.admins, so its passwords stay as they are; \
              rename it in the file, or run: geminga user set {} --password-file FILE",
-            quoted(&name)
+            shell_word(&name)
         )));
     }
     let stored = match refusal(admin.principals(Some(&principal)).await)? {

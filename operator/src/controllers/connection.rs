@@ -10,7 +10,7 @@ use super::{
     marks::Marks,
 };
 use crate::{
-    crd::{GemingaConnection, GemingaConnectionStatus, Reason, StatusReport},
+    crd::{GemingaConnection, GemingaConnectionStatus, StatusReport},
     server::ServerError,
 };
 
@@ -29,7 +29,7 @@ impl Controlled for GemingaConnection {
             status.cluster_id = None;
         }
         let report = if marks.paused {
-            StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
+            StatusReport::paused()
         } else {
             let server = context.to_connection(self).await;
             let asked = match server {

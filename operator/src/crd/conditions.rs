@@ -213,6 +213,12 @@ impl StatusReport {
         Self { ready, reconciling: false, stalled: true, reason, message: message.into() }
     }
 
+    /// Of an object that the operator is told to leave alone.
+    #[must_use]
+    pub fn paused() -> Self {
+        Self::idle(Reason::Paused, "geminga.io/paused is set")
+    }
+
     /// Nothing is done and nothing is claimed.
     #[must_use]
     pub fn idle(reason: Reason, message: impl Into<String>) -> Self {

@@ -4,7 +4,10 @@
 //! them, or the API server has no nodes.
 
 use geminga_operator::{
-    controllers::pods::{is_ready, why_not_ready},
+    controllers::{
+        cluster::etcd,
+        pods::{is_ready, why_not_ready},
+    },
     crd::{GemingaCluster, Reason},
     workloads::{CLUSTER_LABEL, COMPONENT_LABEL},
 };
@@ -31,7 +34,8 @@ impl<'a> Workloads<'a> {
         sets: &'a [StatefulSet],
     ) -> Self {
         let (name, namespace) = (cluster.name_any(), cluster.namespace());
-        let is_etcd = |set: &str| matches!(set.strip_prefix(&name), Some("-etcd" | "-etcd-ha"));
+        let etcd_names = etcd::set_names(&name);
+        let is_etcd = |set: &str| etcd_names.iter().any(|known| known == set);
         let component = |component: &'static str| {
             let namespace = &namespace;
             pods.iter().filter(move |pod| {
@@ -104,10 +108,5 @@ fn trouble(pod: &Pod) -> Option<String> {
 }
 
 fn is_rolling(set: &StatefulSet) -> bool {
-    let seen = set.status.as_ref().filter(|status| status.observed_generation.is_some());
-    let replicas = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
-    seen.is_some_and(|status| {
-        status.observed_generation < set.metadata.generation
-            || status.updated_replicas.unwrap_or_default() < replicas
-    })
+    serde_json::to_value(set).is_ok_and(|set| etcd::is_rolling(&set))
 }

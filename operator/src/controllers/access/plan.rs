@@ -139,7 +139,7 @@ pub fn plan(object: &impl Ruling, marks: &Marks, observed: &Observed, now: Times
         return Plan { actions, ..deleting };
     }
     if marks.paused {
-        return only(StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
+        return only(StatusReport::paused());
     }
     if observed.gone {
         let why = "the cluster that spec.clusterRef names does not exist";

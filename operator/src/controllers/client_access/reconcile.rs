@@ -131,7 +131,7 @@ async fn planned_in(
         return Ok(only(refused_namespace(object)));
     };
     if marks.paused {
-        return Ok(only(StatusReport::idle(Reason::Paused, "geminga.io/paused is set")));
+        return Ok(only(StatusReport::paused()));
     }
     let name = user_of(object).map_err(Error::Secret)?;
     let request = Request::new(object, &name, allowed);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     members::host,
@@ -29,17 +29,27 @@ pub(super) fn production_name(cluster: &str) -> String {
     format!("{cluster}-etcd-ha")
 }
 
-/// The StatefulSet of the chart's etcd, while a change has not reached all of its pods.
+/// The names that the StatefulSet of the chart's etcd may have.
+#[must_use]
+pub fn set_names(cluster: &str) -> [String; 2] {
+    [bundled_name(cluster), production_name(cluster)]
+}
+
+/// Whether a change of this StatefulSet has not reached all of its pods.
+#[must_use]
+pub fn is_rolling(set: &Value) -> bool {
+    let status = &set["status"];
+    // Without a controller, nothing would end the wait.
+    status["observedGeneration"].is_number()
+        && (status["observedGeneration"] != set["metadata"]["generation"]
+            || status["currentRevision"] != status["updateRevision"])
+}
+
+/// The StatefulSet of the chart's etcd, while it is rolling.
 pub(super) fn rolling_set(owner: &Owner, observed: &Observed) -> Option<String> {
-    [bundled_name(&owner.name), production_name(&owner.name)].into_iter().find(|name| {
-        observed.objects.get(&format!("StatefulSet/{name}")).is_some_and(|set| {
-            let status = &set["status"];
-            // Without a controller, nothing would end the wait.
-            status["observedGeneration"].is_number()
-                && (status["observedGeneration"] != set["metadata"]["generation"]
-                    || status["currentRevision"] != status["updateRevision"])
-        })
-    })
+    set_names(&owner.name)
+        .into_iter()
+        .find(|name| observed.objects.get(&format!("StatefulSet/{name}")).is_some_and(is_rolling))
 }
 
 /// The change that makes the bundled etcd listen on the ports that members still use, and on no others.

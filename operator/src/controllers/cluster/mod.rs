@@ -1,6 +1,6 @@
 //! The controller for clusters.
 
-mod etcd;
+pub mod etcd;
 pub(super) mod feature_level;
 pub mod health;
 mod listeners;

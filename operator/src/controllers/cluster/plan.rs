@@ -196,7 +196,7 @@ pub fn plan(
         return only(status, StatusReport::working(false, Reason::Deleting, why));
     }
     if marks.paused {
-        return only(status, StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
+        return only(status, StatusReport::paused());
     }
     let (requested, members) = (spec, &observed.members);
     let staged = security::staged(requested, before.security.as_ref(), members);

@@ -46,7 +46,7 @@ impl Controlled for Mirror {
         let report = if marks.deleting_since_ms.is_some() {
             StatusReport::working(false, Reason::Deleting, "the mirror stays on the server")
         } else if marks.paused {
-            StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
+            StatusReport::paused()
         } else {
             match observe(self, context).await {
                 Ok(Some(observed)) => return claim(self, plan(self, observed), context).await,

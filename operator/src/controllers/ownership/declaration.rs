@@ -9,7 +9,7 @@ use std::{
 
 use geminga_proto::{
     access::{KEPT_NAME_BYTES, QUEUE_SUBSCRIPTION},
-    names::NAME_BYTES_MAX,
+    names::{NAME_BYTES_MAX, SubscriptionName, TopicName},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -62,7 +62,7 @@ pub struct Declaration {
     pub resource: String,
     /// The resources that it is deleted with, or that hold its dead letters.
     pub within: Vec<String>,
-    /// Another resource that its deletion may delete: a queue's topic.
+    /// Another resource that its deletion may delete: a queue's topic, or a subscription's dead letters.
     pub takes: Option<String>,
     /// For a Schema, which shares its subject: the settings that it gives it.
     pub settings: Option<BTreeMap<String, String>>,
@@ -136,11 +136,16 @@ fn names(kind: &str, object: &str, spec: &Value) -> Option<(String, Vec<String>,
             within = path(text("tenant"));
             format!("namespace {}/{name}", text("tenant"))
         }
-        "Topic" => format!("topic {namespace}/{name}"),
+        "Topic" => {
+            takes = dead_letters_without_id(&format!("{namespace}/{name}"));
+            format!("topic {namespace}/{name}")
+        }
         "Subscription" => {
             within = path(text("topic"));
-            let default = format!("{}~{name}~dlq", text("topic"));
-            within.extend(path(spec["deadLetterTopic"].as_str().unwrap_or(&default)));
+            match spec["deadLetterTopic"].as_str() {
+                Some(named) => within.extend(path(named)),
+                None => within.extend(default_dead_letters(text("topic"), name)),
+            }
             format!("subscription {} {name}", text("topic"))
         }
         "Schema" => format!("subject {namespace} {}", spec["subject"].as_str().unwrap_or(object)),
@@ -189,6 +194,23 @@ fn path(full_name: &str) -> Vec<String> {
     let ends = full_name.match_indices('/').map(|(at, _)| at).chain([full_name.len()]);
     let levels = ["tenant", "namespace", "topic"].into_iter().zip(ends);
     levels.map(|(level, end)| format!("{level} {}", &full_name[..end])).collect()
+}
+
+/// A subscription's default dead-letter topic. A shortened name has the subscription's id in it, which no spec tells, so it is
+/// compared without the id.
+fn default_dead_letters(topic: &str, subscription: &str) -> Option<String> {
+    let topic = TopicName::parse(topic).ok()?;
+    let subscription = SubscriptionName::parse(subscription).ok()?;
+    let [name, with_other_id] = [0, 1].map(|id| topic.of_dead_letters(&subscription, id));
+    if name == with_other_id {
+        return Some(format!("topic {name}"));
+    }
+    dead_letters_without_id(&name.to_string())
+}
+
+fn dead_letters_without_id(topic: &str) -> Option<String> {
+    let (shortened, id) = topic.strip_suffix("~dlq")?.rsplit_once('~')?;
+    id.parse::<u64>().is_ok().then(|| format!("dead letters {shortened}"))
 }
 
 /// A queue's topic and subscription. The broker escapes and shortens the name in this way, which is part of its stored format.

@@ -116,13 +116,7 @@ pub(super) async fn moved(
     }
     let index = context.turns.declarations().index(&me.id.namespace, context).await?;
     let has_moved = index.lock().has_moved(me);
-    Ok(has_moved.then(|| {
-        if marks.paused {
-            StatusReport::idle(Reason::Paused, "geminga.io/paused is set")
-        } else {
-            other_cluster()
-        }
-    }))
+    Ok(has_moved.then(|| if marks.paused { StatusReport::paused() } else { other_cluster() }))
 }
 
 /// The report of an object whose steps were planned for another cluster than the one that answers. The index may lag behind a

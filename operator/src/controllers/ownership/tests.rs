@@ -1,3 +1,4 @@
+use geminga_proto::names::{SubscriptionName, TopicName};
 use serde_json::{Value, json};
 
 use super::{ClusterIdentity, Declaration, Index, ObjectId, Spared};
@@ -123,6 +124,20 @@ fn a_deletion_spares_the_dead_letter_topic_of_a_subscription() {
         let index = index_of(&[&deleted, &object("Subscription b/work", spec)]);
         let needed = Spared::Needed("Subscription b/work".into());
         assert_eq!(index.spares(&deleted), Some(needed), "{deleted:?}");
+    }
+}
+
+#[test]
+fn a_deletion_spares_a_dead_letter_topic_whose_name_is_shortened() {
+    let topic = format!("public/default/{}", "t".repeat(199));
+    let subscription = object("Subscription b/work", json!({"topic": topic}));
+    for (owner, is_spared) in [("work", true), ("other", false)] {
+        let owner = SubscriptionName::parse(owner).expect("valid");
+        let full_name = TopicName::parse(&topic).expect("valid").of_dead_letters(&owner, 42);
+        let name = full_name.to_string().replace("public/default/", "");
+        let deleted = object("Topic a/dead", json!({"name": name}));
+        let spared = index_of(&[&deleted, &subscription]).spares(&deleted);
+        assert_eq!(spared.is_some(), is_spared, "{name}");
     }
 }
 

@@ -297,7 +297,7 @@ pub fn plan(
         return only(status, report);
     }
     if marks.paused {
-        return only(status, StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
+        return only(status, StatusReport::paused());
     }
     let Some(requested) = &observed.cluster else {
         let why = format!("there is no GemingaCluster {}", spec.cluster);

@@ -232,7 +232,7 @@ pub fn plan(
         return Plan { actions, ..only(report) };
     }
     if marks.paused {
-        return only(StatusReport::idle(Reason::Paused, "geminga.io/paused is set"));
+        return only(StatusReport::paused());
     }
     let wish = match wish {
         Ok(wish) => wish,

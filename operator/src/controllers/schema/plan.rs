@@ -69,7 +69,7 @@ pub fn left_alone(marks: &Marks) -> Option<StatusReport> {
             "its versions stay on the server",
         ));
     }
-    marks.paused.then(|| StatusReport::idle(Reason::Paused, "geminga.io/paused is set"))
+    marks.paused.then(StatusReport::paused)
 }
 
 /// The report for an object whose settings contradict those of another one.

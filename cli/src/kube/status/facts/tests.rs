@@ -38,11 +38,16 @@ fn goals(pods: &[Value], sets: &[Value]) -> [bool; 2] {
 
 #[test]
 fn waiting_lasts_until_a_change_of_etcd_has_reached_its_pods() {
+    let rolled_to = |revision: &str, generation: i64| {
+        json!({
+            "replicas": 1, "observedGeneration": generation, "currentRevision": revision, "updateRevision": "new",
+        })
+    };
     for name in ["demo-etcd", "demo-etcd-ha"] {
         for (status, is_settled) in [
-            (json!({"replicas": 1, "observedGeneration": 1, "updatedReplicas": 1}), false),
-            (json!({"replicas": 1, "observedGeneration": 2}), false),
-            (json!({"replicas": 1, "observedGeneration": 2, "updatedReplicas": 1}), true),
+            (rolled_to("new", 1), false),
+            (rolled_to("old", 2), false),
+            (rolled_to("new", 2), true),
             (json!({"replicas": 0}), true),
         ] {
             let metadata = json!({"name": name, "namespace": "n", "generation": 2});
