@@ -7,10 +7,15 @@ preset: dev
 secure: false
 
 # Stops the brokers and then the bookies, and keeps their volumes. etcd keeps running.
+# A stopped cluster takes any change of TLS or authentication without stages.
 stopped: false
 
 # The Kubernetes namespaces whose teams may create a GemingaAccess, with the most that it may grant (docs/operate/kubernetes-applications.md):
 #   shop: {scopes: [acme/shop], roles: [publish, consume]}
+# Without `roles`, it may grant view, publish, consume and declare. The operator gets a Role in each namespace, with access to its Secrets.
+# You need the right to create ClusterRoles: one lets the operator see whether the namespaces exist, and one adds GemingaAccess to the roles
+# edit and admin. If you remove a namespace, its access is revoked, but its Secrets and the objects' last status stay.
+# A writable cluster also applies these limits to the users that it copied as a standby. It leaves those of other namespaces for you to delete.
 clientNamespaces: {}
 
 # The operator's service account, which gets the rights that it needs in `clientNamespaces`.
@@ -27,26 +32,34 @@ tls:
   # The same for clients and metrics. Empty: as `internal`.
   clients: ""
   # An issuer of cert-manager that is a CA for this cluster alone: name, kind, group.
+  # Its users can impersonate a broker. It must fill in ca.crt, and its CA must keep its key (rotationPolicy: Never) and last for years.
   issuerRef: {}
   # Secret with ca.crt, tls.crt and tls.key; the certificate has the URI geminga://NAME.NAMESPACE/broker and the Service's names.
+  # It is for server and client use. Add the listeners' Services, the hosts of `advertise` and, for `addressing: owners`,
+  # *.NAME-broker-pods.NAMESPACE.svc. Another Secret replaces the pods once. If another CA issued it, first add that CA to the ConfigMap NAME-ca.
   brokerSecret: ""
   # The same with the URI geminga://NAME.NAMESPACE/bookie and the name NAME-bookie.NAMESPACE.svc.
   bookieSecret: ""
   # Secret with ca.crt, the CA that authenticates clients as cert:NAME.
   clientCaSecret: ""
   # Secret with tls.crt and tls.key from any CA. Brokers present it to clients that connect to one of its DNS names.
+  # It must not cover NAME-broker.NAMESPACE.svc, because for that name the operator trusts only the cluster's CA.
   publicSecret: ""
   # More names and addresses for the brokers' certificate, such as that of a load balancer.
   hosts: []
 
 # Fields of GemingaCluster's spec.auth: mode (open, observe, on; absent: on if `secure`), admins, audience, issuers, weights,
 # pulsarSecretKeys, pulsarPublicKeys, encryptionKeySecret (absent: NAME-encryption, which the operator generates).
+# issuers: [{name: corp, url: "https://corp.example/", audience: "https://mq.example.com", clientId: CONSOLE_ID}]
+#   pulsarPublicKeys: [{name: pulsar-token-asymmetric-key, key: PUBLICKEY}]    accepts the JWTs that Pulsar's clients already have
+# If you change `audience`, give clients' tokens both audiences until the brokers are replaced.
 auth: {}
 
 # Name of the GemingaCluster, and the first part of every other name; empty: the release's. At most 40 characters.
 fullnameOverride: ""
 
 # Labels of every object of the release, and of its pods.
+# A change, here or in commonAnnotations, restarts the pods. Volume claims get neither, nor do other objects that the operator or a Job creates.
 commonLabels: {}
 
 # Annotations of every object of the release, and of its pods.
@@ -59,6 +72,7 @@ image:
   # Empty: the chart's appVersion.
   tag: ""
   # Pins the image, as sha256:HASH. The tag may end with @sha256:HASH instead.
+  # Under Argo CD set `tag` too, or a newer chart restarts the pods.
   digest: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
@@ -68,6 +82,8 @@ image:
 # The metadata store: endpoints, or bundled.enabled. With neither, preset=production installs its own.
 etcd:
   # Client URLs of an etcd that you run, such as http://etcd.etcd.svc:2379.
+  # After a change to other hosts, working brokers keep the old ones until a bookie is ready with the new ones, so that they cannot found
+  # a second cluster on an empty etcd. If the old hosts are gone, the pods are replaced without that wait.
   endpoints: []
   # Prefix of every key; empty: /geminga/NAMESPACE/NAME/. It cannot be changed.
   prefix: ""
@@ -81,7 +97,8 @@ etcd:
   podTemplate: {}
   # The etcd of preset=production: three members on three nodes, with TLS (docs/operate/kubernetes-etcd.md). Its image is bundled.image.
   production:
-    # The volume of each member. It can grow, and stays when the release is uninstalled.
+    # The volume of each member. It can grow, and stays when the release is uninstalled. To grow it, Helm needs the right to get the storage class.
+    # `helm rollback` leaves the claims as large as they are, but a member that you replace afterwards gets that revision's size.
     storage:
       # Such as 16Gi.
       size: 16Gi
@@ -106,7 +123,8 @@ etcd:
       tag: v3.7.2
       # Always, IfNotPresent or Never.
       pullPolicy: IfNotPresent
-    # Its volume. It can grow, and stays when the release is uninstalled.
+    # Its volume. It can grow like those of `production`, and stays when the release is uninstalled. Its StatefulSet is NAME-etcd.
+    # A new claim starts with the first size, and grows with the next upgrade.
     storage:
       # Such as 4Gi.
       size: 4Gi
@@ -122,7 +140,14 @@ etcd:
 
 # Fields of GemingaCluster's spec.brokers, overriding the preset: replicas, resources, autoCreateTopics, drainGraceMs,
 # config, podTemplate, httpHosts, nodeSelector.
-# `replicas: external`, here and in a pool, leaves the number to `kubectl scale` or an autoscaler (docs/operate/gitops.md).
+# `replicas: external`, here and in a pool, leaves the number to `kubectl scale` or an autoscaler (docs/operate/kubernetes-applications.md).
+# A new cluster then starts with 1 broker, and a new pool with 3 bookies. Without `replicas` the preset's number applies at first, and Helm and
+# Flux keep a later change. With a number, Flux overrides such a change, and Helm may need --force-conflicts. `helm rollback` applies the earlier numbers.
+# `resources` are merged with the preset's: a request above its limit raises that limit, and a limit below its request lowers that request.
+# `config` takes the keys of docs/reference/configuration.md. A value that only the server can check stops the first new pod (PodFailing).
+# `podTemplate` is merged field by field, and its containers by name. An item of env, volumes, volumeMounts, ports or imagePullSecrets replaces
+# the one with its name, path or port, or is added; envFrom is always added. Any other list replaces the default. A template cannot change the
+# built-in labels, or a broker's or bookie's image, command, GEMINGA_ variables or data volume.
 brokers: {}
 
 # A HorizontalPodAutoscaler for the brokers, by their CPU use (docs/operate/balancing.md). It needs the metrics server.
@@ -138,13 +163,15 @@ brokerAutoscaler:
 
 # Pools of bookies by name, each with fields of BookiePool's spec that override the preset: replicas, zone, storage, resources,
 # config, podTemplate, nodeSelector. The pool NAME becomes RELEASE-NAME.
+# If you raise bookie.drain_grace_ms above 30 seconds, raise terminationGracePeriodSeconds (45) in the pool's podTemplate too.
 pools:
   # One pool is enough; one for each zone lets copies be spread over zones. `enabled: false` leaves a pool out. A pool
-  # that is removed from the values is drained (docs/operate/kubernetes-maintenance.md).
+  # that is removed from the values is drained (docs/operate/kubernetes-production.md).
   main: {}
 
-# Three or more values of the node label topology.kubernetes.io/zone (docs/operate/kubernetes-zones.md). Each zone gets a pool of
+# Three or more values of the node label topology.kubernetes.io/zone (docs/operate/kubernetes-production.md). Each zone gets a pool of
 # bookies instead of `main`, and brokers and etcd are spread over them.
+# From Kubernetes 1.35 on, a broker knows its zone, and catches up from a bookie there.
 zones: []
 
 # Fields of each pool that `zones` creates, as under `pools`. Absent: the preset's, with one bookie.
@@ -163,27 +190,43 @@ ledgers: {}
 #   grpc: {service: {type: LoadBalancer}}    always on, on port 8650; only `service` can be set
 # `port` defaults to the protocol's usual port, Kafka's `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
 # `service` also takes loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy and nodePort.
+# Kafka's `addressing` defaults to front with TLS, which is one address for all brokers. Without TLS it defaults to owners, which saves a hop
+# but works only inside Kubernetes. Combine owners with TLS only if your DNS is CoreDNS without endpoint_pod_names, so not on GKE.
+# The chart adds the host of `advertise` to the certificate. RocketMQ's clients inside Kubernetes are sent there too: if pods cannot reach it,
+# use a name that the DNS of Kubernetes resolves to the Service, with the same port. For browsers, add a load balancer's name to brokers.httpHosts.
+# With TLS, set amqp.port to 5671 if your URLs have no port. AMQP's exclusive queues keep up to 4 GiB in an emptyDir, so request
+# ephemeral-storage in brokers.resources.
 listeners: {}
 
-# Gateway API routes by protocol, each with parentRefs, hostnames and annotations (docs/operate/kubernetes-network.md):
+# Gateway API routes by protocol, each with parentRefs, hostnames and annotations (docs/operate/kubernetes-access.md):
 #   grpc: {parentRefs: [{name: public, namespace: gateways}], hostnames: [geminga.example.com]}
+# kafka: {parentRefs: [{name: public, namespace: gateways}]}    its host name is that of listeners.kafka.advertise
+# The Gateway's allowedRoutes must admit the release's namespace. With TLS a route is a TLSRoute, and several protocols can share a Passthrough
+# listener under different names. Without TLS it is a TCPRoute, which needs a listener of its own. RocketMQ always gets a TCPRoute, because its
+# Java client sends no server name.
 routes: {}
 
-# An Ingress or an HTTPRoute to the console and the REST API (docs/operate/kubernetes-network.md).
+# An Ingress or an HTTPRoute to the console and the REST API (docs/operate/kubernetes-access.md).
 console:
-  # The names that browsers use. They are added to brokers.httpHosts.
+  # The names that browsers use. They are added to brokers.httpHosts, so a change restarts the brokers.
   hostnames: []
   # An Ingress: enabled, className, tlsSecret, annotations.
+  # With TLS it gets ingress-nginx's annotation for HTTPS, which does not verify the brokers. To verify them, or for another controller, put the
+  # CA (NAME-ca) and the server name NAME-broker.NAMESPACE.svc into its annotations, or into serviceAnnotations.
   ingress: {}
-  # A Gateway API HTTPRoute: parentRefs, annotations.
+  # A Gateway API HTTPRoute: parentRefs, annotations. With TLS it gets a BackendTLSPolicy.
   httpRoute: {}
   # Annotations of the Service NAME-console, which both lead to.
   serviceAnnotations: {}
 
 # Allows a route, a load balancer or a node port although clients need no authentication. Everybody who reaches it is an administrator.
+# Under Argo CD the chart cannot see the cluster, so the operator refuses a new load balancer or node port instead, with InvalidSpec.
+# A Service that is exposed in the same upgrade as `secure` stays internal until every broker requires authentication.
 exposeWithoutAuthentication: false
 
 # The IP versions of pods and Services, with that of the pods' main address first: [IPv6], or both for dual stack. Empty: IPv4.
+# Dual stack is [IPv4, IPv6] or [IPv6, IPv4]. A Service's first entry cannot change later, and any change restarts bookies and brokers.
+# Write an address in `advertise` as [2001:db8::1]:9092.
 ipFamilies: []
 
 # The DNS domain of Kubernetes, for the full names of Services in certificates.
@@ -199,18 +242,22 @@ kafka: {}
 # (docs/operate/upgrade.md). 0: the operator holds the level after each change of image.
 featureLevelMax: 0
 
-# Upgrades and node drains: finalizeUpgradeAfterMs, evictUnderReplicated (docs/operate/kubernetes-maintenance.md).
+# Upgrades and node drains: finalizeUpgradeAfterMs, evictUnderReplicated (docs/operate/kubernetes-production.md).
 maintenance: {}
 
 # Object storage for cold data: url, credentialFilesSecret, caConfigMap. Empty: none.
+# Do not use credentialsSecret, whose variables tiering and backups share. To replace it, give each Secret its own endpoint and keys, and make
+# sure that tiering's reaches the bucket with the offloaded data. Then rename the field in both sections at once, and check with
+# `geminga tier verify` and `geminga backup ls`.
 tiering: {}
 
 # Backups of etcd: url, intervalMs, credentialFilesSecret, caConfigMap. Empty: every 5 minutes to the object storage of `tiering`, if there is one.
+# To give backups the pod's identity while tiering uses keys, give them a Secret without keys.
 backup: {}
 
 # The chart's Jobs and CronJobs.
 jobs:
-  # The metadata and spec of a pod, merged into their pods (docs/operate/kubernetes-pods.md).
+  # The metadata and spec of a pod, merged into their pods (docs/operate/kubernetes-production.md). The container for certificates is named certificates.
   podTemplate: {}
 
 # The pod of `helm test`.
@@ -219,6 +266,8 @@ tests:
   podTemplate: {}
 
 # Whether pods leave their user and group ids to OpenShift: true, false, or auto (if the API server serves security.openshift.io).
+# Set true in both charts if you render them without a cluster, or false to keep user 65532 under a constraint such as anyuid.
+# Brokers and bookies also keep that user while one of their pods runs with it.
 openshift: auto
 
 # Cluster-level policies in camel case, such as retentionMs and ttlMs. Times are numbers of milliseconds.

@@ -33,9 +33,11 @@ resyncMs: 60000
 # Service accounts that a GemingaConnection may name: the operator may ask Kubernetes for tokens of these, and of no others.
 connectionAccounts: []
 
-# The permission to get, create and update Secrets, for Principals, Mirrors and encryption keys (docs/operate/kubernetes-users.md).
+# The permission to get, create and update Secrets, for Principals, Mirrors and encryption keys (docs/operate/kubernetes-access.md).
 secrets:
   # Without it, a Principal has no `secret`, and you create each cluster's encryption key.
+  # openssl rand -hex 32 | kubectl -n NAMESPACE create secret generic NAME-encryption --from-file=keys=/dev/stdin
+  # A cluster's chart adds access in its clientNamespaces, whatever these values say.
   enabled: true
   # The namespaces in which it may get and update them; empty: the watched one, or the release's if all are watched.
   namespaces: []
@@ -52,6 +54,7 @@ logLevel: info
 # The custom resource definitions (CRDs).
 crds:
   # They are upgraded with the release and stay when it is uninstalled. Set to false if another release installs them.
+  # Then apply the new CRDs before you upgrade the operator, because it writes their new fields.
   install: true
 
 # Requests and limits of each replica.
@@ -68,7 +71,7 @@ nodeSelector: {}
 # Taints that the operator tolerates.
 tolerations: []
 
-# The metadata and spec of a pod, merged into the operator's pods (docs/operate/kubernetes-pods.md). The container is named operator.
+# The metadata and spec of a pod, merged into the operator's pods (docs/operate/kubernetes-production.md). The container is named operator.
 podTemplate: {}
 
 # Whether pods leave their user and group ids to OpenShift: true, false, or auto (if the API server serves security.openshift.io).

@@ -4,19 +4,11 @@ use geminga_client::topic_name;
 use geminga_proto::{admin::v1 as pb, names::NamespaceName};
 use serde_json::{Value, json};
 
-use crate::{harness::eventually, helm::documents, resources::World};
-
-/// The objects in the first example of a page. It is read when the test runs.
-pub(crate) fn example(page: &str) -> Vec<Value> {
-    let path = format!("{}/docs/operate/{page}", env!("CARGO_MANIFEST_DIR"));
-    let text = std::fs::read_to_string(path).expect(page);
-    let (_, block) = text.split_once("```yaml").expect("an example");
-    documents(block.split_once("```").expect("its end").0)
-}
+use crate::{applications::objects_under, harness::eventually, resources::World};
 
 /// Applies the example's object of this kind with other fields, and returns its name.
 async fn apply(world: &World, kind: &str, change: Value) -> Result<String, String> {
-    let all = example("kubernetes-amqp.md");
+    let all = objects_under("Exchanges and queues");
     let object = all.iter().find(|one| one["kind"] == kind).expect(kind);
     let (name, mut spec) =
         (object["metadata"]["name"].as_str().expect(kind), object["spec"].clone());

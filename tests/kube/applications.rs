@@ -50,10 +50,15 @@ impl Users for Scripted {
     }
 }
 
-/// Every object of the page.
-fn examples() -> Vec<Value> {
-    let blocks = PAGE.split("```yaml").skip(1);
+/// Every object in one section of the page.
+pub(crate) fn objects_under(heading: &str) -> Vec<Value> {
+    let section = PAGE.split("\n## ").find(|section| section.lines().next() == Some(heading));
+    let blocks = section.expect(heading).split("```yaml").skip(1);
     blocks.flat_map(|block| documents(block.split_once("```").expect("its end").0)).collect()
+}
+
+fn examples() -> Vec<Value> {
+    objects_under("Connect an application")
 }
 
 fn example(kind: &str) -> Value {

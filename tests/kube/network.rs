@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::{
     apiserver::{Kubernetes, NAMESPACE},
+    applications::objects_under,
     command::ran,
     harness::{Etcd, Process, eventually, free_port, geminga, http_get, tool},
     helm::{CLUSTER, documents, helm},
@@ -147,10 +148,9 @@ async fn the_crds_of_the_gateway_api_and_of_keda_accept_the_routes_and_the_examp
             .await;
         objects.extend(console.into_iter().filter(|one| one["kind"] != "Service"));
     }
-    let page = include_str!("../../docs/operate/autoscaling.md");
-    let page = page.replace("namespace: shop", &format!("namespace: {NAMESPACE}"));
-    for block in page.split("```yaml").skip(1) {
-        objects.extend(documents(block.split_once("```").expect("its end").0));
+    for mut object in objects_under("Autoscale consumers") {
+        object["metadata"]["namespace"] = json!(NAMESPACE);
+        objects.push(object);
     }
     assert_eq!(objects.len(), 15);
     for object in &objects {
@@ -226,7 +226,7 @@ async fn brokers_and_bookies_with_only_ipv6_store_and_deliver_messages() {
 
 #[test]
 fn the_manuals_service_for_the_health_url_reaches_the_brokers() {
-    let page = include_str!("../../docs/operate/kubernetes-mirrors.md");
+    let page = include_str!("../../docs/operate/kubernetes-applications.md");
     let block = page.split("```yaml").find(|block| block.contains("kind: Service"));
     let service = documents(block.expect("shown").split_once("```").expect("its end").0).remove(0);
     let spec = with_ip_versions(&["IPv4"], "http://etcd");

@@ -10,8 +10,8 @@ use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
 use crate::{
-    access::grant, amqp::example, apiserver::NAMESPACE, certificates::published, command::ran,
-    harness::eventually, secure::Release,
+    access::grant, apiserver::NAMESPACE, applications::objects_under, certificates::published,
+    command::ran, harness::eventually, secure::Release,
 };
 
 pub(crate) type Entries = BTreeMap<String, String>;
@@ -92,7 +92,7 @@ async fn every_protocol_accepts_a_users_secret_until_it_is_replaced_or_its_objec
 
 async fn rotation_and_drift(release: &Release) -> Vec<Entries> {
     const SECRET: &str = "billing-geminga";
-    let objects = example("kubernetes-users.md");
+    let objects = objects_under("Users");
     for object in &objects {
         let [kind, name] =
             [&object["kind"], &object["metadata"]["name"]].map(|it| it.as_str().expect("text"));

@@ -1,4 +1,4 @@
-# Argo CD's health check for every kind of geminga.io (docs/operate/gitops.md):
+# Argo CD's health check for every kind of geminga.io. A stalled object is Degraded, and a paused one Suspended (docs/operate/kubernetes-applications.md):
 #   kubectl --namespace argocd patch configmap argocd-cm --patch-file argocd-cm.yaml
 data:
   resource.customizations.health.geminga.io_GemingaCluster: &health |
