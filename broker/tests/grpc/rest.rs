@@ -362,8 +362,8 @@ async fn half_read_bodies_beyond_the_budget_block_neither_each_other_nor_a_small
 
 #[tokio::test]
 async fn the_documentation_lists_every_path() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/clients/rest.md");
-    let page = std::fs::read_to_string(path).expect("docs/clients/rest.md is there");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rest-paths.md");
+    let page = std::fs::read_to_string(path).expect("docs/reference/rest-paths.md is there");
     let (begin, end) = ("<!-- paths: made from the code -->\n", "<!-- end of paths -->");
     let (head, rest) = page.split_once(begin).expect("the marked section");
     let (_, tail) = rest.split_once(end).expect("its end");
