@@ -243,6 +243,8 @@ kafka: {}
 featureLevelMax: 0
 
 # Upgrades and node drains: finalizeUpgradeAfterMs, evictUnderReplicated (docs/operate/kubernetes-production.md).
+# finalizeUpgradeAfterMs is how long an upgrade can be rolled back; absent: a day, 0: the operator holds nothing (docs/operate/upgrade.md).
+# `evictUnderReplicated: true` lets a node drain evict a bookie while copies are missing.
 maintenance: {}
 
 # Object storage for cold data: url, credentialFilesSecret, caConfigMap. Empty: none.
