@@ -68,8 +68,23 @@ func matches(pattern, text string) (found []string) {
 	return found
 }
 
-func blocks(language string) []string {
-	return matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile("../../docs/clients/go.md"))))
+// blocks returns the code blocks of the SDK's page, and then those of the pages that all SDKs share.
+func blocks(language string) (found []string) {
+	var pages []string
+	for _, name := range []string{"go", "queues", "requests", "schemas", "transactional-messages"} {
+		pages = append(pages, "../../docs/clients/"+name+".md")
+	}
+	for _, page := range append(pages, must(filepath.Glob("../../docs/guides/*.md"))...) {
+		found = append(found, matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile(page))))...)
+	}
+	return found
+}
+
+// framed puts fragments in place of what the first program does with its client.
+func framed(imports string, fragments ...string) string {
+	opening, rest, _ := strings.Cut(blocks("go")[0], "\tproducer :=")
+	_, helpers, _ := strings.Cut(rest, "\n}\n")
+	return strings.Replace(opening, `"fmt"`, imports, 1) + "{\n" + strings.Join(fragments, "}\n{\n") + "}\n}\n" + helpers
 }
 
 func TestThePageInstallsByAReplaceAndEveryExamplePrintsWhatItSays(t *testing.T) {
@@ -89,12 +104,11 @@ func TestThePageInstallsByAReplaceAndEveryExamplePrintsWhatItSays(t *testing.T) 
 	examples := slices.DeleteFunc(blocks("go"), isWorker)
 	write(filepath.Join(o.dir, "main.go"), []byte(examples[0]))
 	o.shell(blocks("sh")[0])
-	// The further examples go on where the main function of the first one ends.
-	program := strings.Replace(examples[0], "\n}\n", "\n{\n"+strings.Join(examples[1:], "}\n{\n")+"}\n}\n", 1)
-	o.run(strings.Replace(program, `"fmt"`, `"errors"; "fmt"; "sync/atomic"; "time"`, 1))
+	o.run(examples[0])
+	o.run(framed(`"fmt"; "sync/atomic"; "time"`, examples[1:]...))
 	t.Run("the worker finishes its messages on SIGTERM and costs no attempt", func(t *testing.T) {
 		o.t = t
-		o.terminate(blocks("go")[slices.IndexFunc(blocks("go"), isWorker)])
+		o.terminate(framed(`"fmt"; "os/signal"; "syscall"; "time"`, blocks("go")[slices.IndexFunc(blocks("go"), isWorker)]))
 	})
 }
 

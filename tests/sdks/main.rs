@@ -8,6 +8,7 @@
     reason = "real tasks on a real runtime, outside the processes under test"
 )]
 
+mod guides;
 mod language;
 mod queues;
 mod rows;
@@ -76,6 +77,9 @@ fn main() -> ExitCode {
             )?)
         },
     ));
+    trials.push(Trial::test("rust::the_examples_of_the_guides_run", || {
+        Ok(runtime().block_on(guides::the_examples_of_the_guides_run())?)
+    }));
     trials.push(Trial::test("rust::the_queue_of_the_page_delivers_its_match", || {
         Ok(runtime().block_on(queues::the_queue_of_the_page_delivers_its_match())?)
     }));

@@ -1,8 +1,9 @@
-//! The graceful shutdown example of docs/clients/rust.md. The pages of Python and Go have theirs run by their own tests.
+//! The Rust worker of docs/guides/workers.md. The other SDKs' own tests run theirs.
 
 use std::{collections::BTreeSet, process::Stdio};
 
 use futures::future::join_all;
+use geminga_client::{Client, Start, SubscriptionSettings, SubscriptionType};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::{
@@ -30,15 +31,15 @@ pub(crate) mod example {
 }
 
 pub(crate) async fn the_worker_of_the_page_shuts_down_gracefully() {
-    let page = include_str!("../../docs/clients/rust.md");
-    assert!(
-        page.contains(include_str!("rust/worker.rs")),
-        "docs/clients/rust.md shows rust/worker.rs"
-    );
     let server = Standalone::start(&[]).await;
     let sdk = Sdk::at(Language::Rust, &server.address).await;
     let producer = sdk.open("producer", json!({"topic": "jobs"})).await;
     join_all((0..JOBS).map(|job| sdk.send(producer, job.to_string()).ok())).await;
+    let client = Client::builder().server(&server.address).build().await.expect("an address");
+    let r#type = SubscriptionType::Shared.into();
+    let settings = SubscriptionSettings { r#type, ..Default::default() };
+    let builder = client.consumer("jobs", "workers").start(Start::Earliest).settings(settings);
+    builder.build().await.expect("it opens").close().await.expect("it closes");
 
     let mut command = Command::new(std::env::current_exe().expect("the suite is an executable"));
     command.arg(FLAG).env("GEMINGA_SERVER", format!("http://{}", server.address));

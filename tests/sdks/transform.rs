@@ -1,4 +1,4 @@
-//! The transaction example of docs/clients/rust.md, and transactions with features that only the Rust SDK has.
+//! The transaction example of docs/guides/transactions.md, and transactions with features that only the Rust SDK has.
 
 use geminga_client::Position;
 
@@ -18,23 +18,11 @@ async fn first_of(client: &Client, topic: &str) -> Result<String, Error> {
 
 pub(crate) async fn the_transaction_of_the_page_consumes_transforms_and_produces()
 -> Result<(), Error> {
-    let page = include_str!("../../docs/clients/rust.md");
-    assert!(page.contains(include_str!("rust/transform.rs")), "the page shows rust/transform.rs");
     let server = Standalone::start(&[]).await;
     let client = connect(&server).await;
-    for output in ["invoices", "audit"] {
-        client.producer(output).build().await?;
-    }
-    client.producer("orders").build().await?.send(Message::new("tea")).await?.await?;
-    let read = async {
-        assert_eq!(first_of(&client, "invoices").await?, "invoice for tea");
-        assert_eq!(first_of(&client, "audit").await?, "invoiced tea");
-        Ok(())
-    };
-    tokio::select! {
-        ended = Box::pin(invoice_orders(&client)) => panic!("the job ends: {ended:?}"),
-        read = Box::pin(read) => read,
-    }
+    tokio::time::timeout(TIMEOUT, Box::pin(bill_sale(&client))).await.expect("in time")?;
+    assert_eq!(first_of(&client, "bills").await?, "bill for tea");
+    Ok(())
 }
 
 pub(crate) async fn a_dropped_transaction_aborts_and_none_takes_parts_of_another_client()

@@ -13,7 +13,7 @@ from typing import Any
 
 import grpc
 import pytest
-from conftest import ROOT, TIMEOUT, eventually, program, run, standalone
+from conftest import ROOT, TIMEOUT, eventually, program, standalone
 
 import geminga
 from geminga import Decision, HalfMessage
@@ -198,13 +198,11 @@ def test_a_wrong_setting_is_the_only_one_named(server: str) -> None:
             assert [one for one in wrong if one in str(refused.value)] == [name]
 
 
-def test_the_page_and_the_readme_run_as_they_say(tmp_path: Path) -> None:
-    first, excerpt = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
+def test_the_page_shows_the_example_and_its_readme_runs_as_it_says(tmp_path: Path) -> None:
+    _, excerpt = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
     assert excerpt in EXAMPLE.read_text()
     (command,) = re.findall(r"^```sh\n(.*?)\n```", EXAMPLE.with_name("README.md").read_text(), re.M | re.S)
     with standalone(tmp_path) as server, geminga.sync.Client(server.address) as client:
-        printed = run(first.replace("127.0.0.1:8650", server.address), "", "")
-        assert printed.splitlines() == re.findall(r"# prints (.*)", first)
         command = command.replace("python3 orders.py", f"'{sys.executable}' '{EXAMPLE}'") + f" {server.address}"
         printed = subprocess.check_output(command, shell=True, text=True, cwd=tmp_path, timeout=TIMEOUT)
         assert printed.splitlines() == ["placed order-1", "placed order-2", "not placed order-1"]

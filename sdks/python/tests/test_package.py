@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,9 @@ from conftest import ROOT, SDK, TIMEOUT, publish, run, standalone
 
 import geminga
 
+FRAME = """import signal, threading, time, geminga
+with geminga.sync.Client("http://127.0.0.1:8650") as client:
+"""
 ROUND_TRIP = """
     import sys
     from geminga.v1 import publisher_pb2_grpc
@@ -50,15 +54,19 @@ def test_it_installs_outside_the_checkout_and_works(source: str, server: str, to
 
 
 def examples_of_the_manual(workers: bool) -> list[str]:
-    """Those that run until SIGTERM, or the others."""
-    pages = "".join((ROOT / page).read_text() for page in ("docs/clients/python.md", "README.md"))
-    examples = re.findall(r"^```python\n(.*?)^```", pages, re.M | re.S)
+    """Those that run until SIGTERM, or the others. One that opens no client gets the frame."""
+    names = ("python", "queues", "requests", "schemas", "transactional-messages")
+    pages = [ROOT / f"docs/clients/{name}.md" for name in names]
+    pages += [*sorted(ROOT.glob("docs/guides/*.md")), ROOT / "README.md"]
+    # An indented block is an excerpt of a class, which test_half.py checks.
+    blocks = re.findall(r"^```python\n(\S.*?)^```", "".join(page.read_text() for page in pages), re.M | re.S)
+    examples = [block if "Client(" in block else FRAME + textwrap.indent(block, "    ") for block in blocks]
     return [example for example in examples if ("SIGTERM" in example) == workers]
 
 
 def test_every_example_of_the_manual_runs_and_prints_what_it_says(tmp_path: Path) -> None:
     examples = examples_of_the_manual(workers=False)
-    assert len(examples) >= 5
+    assert len(examples) >= 9
     pythons = [sys.executable, os.environ["GEMINGA_OLDEST_PYTHON"]]
     with standalone(tmp_path) as server:
         for number, example in enumerate(examples):

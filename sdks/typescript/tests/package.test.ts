@@ -1,6 +1,6 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
@@ -17,7 +17,7 @@ async function run(program: string, ...words: string[]): Promise<string> {
   return (await running).stdout.trim();
 }
 
-test("the packed package runs the examples of its page, from ES modules and CommonJS", async () => {
+test("the packed package runs the examples of the manual, from ES modules and CommonJS", async () => {
   const write = (name: string, text: string): string => {
     writeFileSync(join(server.directory, name), text.replaceAll("http://127.0.0.1:8650", server.url));
     return name;
@@ -26,21 +26,31 @@ test("the packed package runs the examples of its page, from ES modules and Comm
   const archive = await run(join(checkout, "scripts/sdks/typescript"), "pack", ".");
   await run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", archive, "@types/node@26");
 
-  const page = readFileSync(join(checkout, "docs/clients/typescript.md"), "utf8");
-  const [first = "", ...others] = [...page.matchAll(/```ts\n(.*?)```/gs)].map((match) => match[1] ?? "");
+  const pages = [
+    ...["typescript", "queues", "requests", "schemas"].map((name) => `clients/${name}.md`),
+    ...readdirSync(join(checkout, "docs/guides")).map((name) => `guides/${name}`),
+  ];
+  const manual = pages.map((page) => readFileSync(join(checkout, "docs", page), "utf8")).join("");
+  const [first = "", ...others] = [...manual.matchAll(/```ts\n(.*?)```/gs)].map((match) => match[1] ?? "");
   const opening = first.slice(0, first.indexOf("\n", first.indexOf("new Client")));
   const examples = [first, ...others.map((code) => `${opening}\n${code}\nawait client.close();`)];
-  ok(others.length > 0);
+  ok(others.length >= 7);
   const common = `${opening}
     import { AdminService } from "geminga/admin/v1/admin";
     client.call(AdminService.deleteTopic, { name: "public/default/none" }).catch(async (error) => {
       console.log(error instanceof (await import("geminga")).RefusedError);
     });`;
+  const backlog = `${opening}
+    const producer = await client.producer("jobs");
+    await Promise.all(Array.from({ length: 100 }, (_, n) => producer.send({ value: String(n) })));
+    await client.consumer("jobs", "workers", { create: { start: "earliest", type: "shared" } });
+    await client.close();`;
   const files = [write("common.cts", common), ...examples.map((code, n) => write(`${n}.mts`, code))];
   // An old target, since the package's types must not make programs raise theirs.
   await run(join(tools, ".bin/tsc"), "--strict", "--module", "nodenext", "--target", "es2022", "--types", "node", ...files);
 
   equal(await run("node", "common.cjs"), "true");
+  await run("node", write("backlog.mjs", backlog));
   for (const [n, code] of examples.entries()) {
     const lines = (await run("node", `${n}.mjs`)).split("\n");
     const after = (word: string): string[] => lines.flatMap((line) => line.split(word).slice(1)).sort();

@@ -2,8 +2,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use geminga_client::{
-    Client, Error, ExpiredAction, QueueSettings, Record, Start, SubscriptionSettings,
-    SubscriptionType,
+    Client, Error, QueueSettings, Record, Start, SubscriptionSettings, SubscriptionType,
 };
 
 async fn first_task_in_europe(client: &Client) -> Result<Option<Record>, Error> {
@@ -18,7 +17,6 @@ async fn first_task_in_europe(client: &Client) -> Result<Option<Record>, Error> 
     let queue = QueueSettings {
         filter: "subject MATCHES 'task.*.eu'".into(),
         priority_max: 9,
-        expired: ExpiredAction::DeadLetter.into(),
         ..Default::default()
     };
     let builder = client.consumer("tasks", "eu").start(Start::Earliest);

@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -65,9 +66,26 @@ class ServerTest {
         return Pattern.compile(pattern).matcher(text).results().map(found -> found.group(1)).toList();
     }
 
+    /** The blocks of the SDK's page, and then those of the pages that all SDKs share. */
     private static List<String> examples() throws IOException {
-        String page = Files.readString(Path.of(System.getProperty("checkout"), "docs/clients/java.md"));
-        return all("(?s)```java\n(.*?)```", page.replace("127.0.0.1:8650", address));
+        Path docs = Path.of(System.getProperty("checkout"), "docs");
+        var pages = new ArrayList<Path>();
+        for (String name : List.of("java", "queues", "requests", "schemas")) pages.add(docs.resolve("clients/" + name + ".md"));
+        try (var guides = Files.list(docs.resolve("guides"))) {
+            pages.addAll(guides.sorted().toList());
+        }
+        var examples = new ArrayList<String>();
+        for (Path page : pages) examples.addAll(all("(?s)```java\n(.*?)```", Files.readString(page).replace("127.0.0.1:8650", address)));
+        return examples;
+    }
+
+    /** The first program, which goes on with the fragments that run until SIGTERM, or with the others. */
+    private static String program(boolean isService) throws IOException {
+        List<String> examples = examples();
+        String fragments = examples.stream().skip(1).filter(block -> block.contains("SIGTERM") == isService).collect(Collectors.joining("}{\n", "{\n", "}"));
+        String imports = "(?m)^(import .*)";
+        return "import java.time.Duration; import java.util.concurrent.CompletableFuture;" + String.join("\n", all(imports, fragments))
+                + examples.getFirst().replaceFirst("(\\s*}){3}\\s*$", "\n") + fragments.replaceAll(imports, "") + "}}}";
     }
 
     private static Process run(String source) throws IOException {
@@ -76,12 +94,9 @@ class ServerTest {
                 .directory(directory.toFile()).redirectError(ProcessBuilder.Redirect.INHERIT).start();
     }
 
-    /** The fragments continue the first program. */
     @Test
     void thePagesExamplesPrintWhatTheySay() throws Exception {
-        String fragments = examples().stream().filter(block -> !block.contains("void main")).collect(Collectors.joining("}{\n", "{\n", "}"));
-        String imports = "(?m)^(import .*)";
-        String source = String.join("\n", all(imports, fragments)) + examples().get(0).replaceFirst("(\\s*}){3}\\s*$", "\n") + fragments.replaceAll(imports, "") + "}}}";
+        String source = program(false);
         Process program = run(source);
         try {
             assertEquals(0, program.waitFor());
@@ -93,18 +108,22 @@ class ServerTest {
 
     @Test
     void thePagesServiceFinishesItsJobOnSigterm() throws Exception {
-        var producer = client.producer("invoices");
+        var jobs = client.subscription("jobs", "workers").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST);
+        jobs.consumer().close();
+        var producer = client.producer("jobs");
         producer.send(Message.of("first"));
-        Process program = run(examples().stream().filter(block -> block.contains("addShutdownHook")).findFirst().orElseThrow());
+        Process program = run(program(true));
         try {
-            assertEquals("working on first", program.inputReader().readLine());
+            assertEquals("hello", program.inputReader().readLine());
+            assertEquals("started first", program.inputReader().readLine());
             program.toHandle().destroy();
+            assertEquals("finished first", program.inputReader().readLine());
             program.waitFor();
         } finally {
             program.destroyForcibly();
         }
         producer.send(Message.of("marker"));
-        assertEquals("marker", client.subscription("invoices", "mailer").consumer().receive().text());
+        assertEquals("marker", jobs.consumer().receive().text());
     }
 
     @Test
