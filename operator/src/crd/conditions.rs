@@ -213,7 +213,7 @@ impl StatusReport {
         Self { ready, reconciling: false, stalled: true, reason, message: message.into() }
     }
 
-    /// Of an object that the operator is told to leave alone.
+    /// Of an object that the operator must leave alone.
     #[must_use]
     pub fn paused() -> Self {
         Self::idle(Reason::Paused, "geminga.io/paused is set")
