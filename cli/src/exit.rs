@@ -40,6 +40,8 @@ pub struct Failure {
     pub next: String,
     /// The failed operation may have taken effect anyway.
     pub is_uncertain: bool,
+    /// The reason, if it is a refusal.
+    pub(crate) reason: Option<Reason>,
     /// The server has answered since, so its address is not at fault.
     pub(crate) is_answered: bool,
     /// Nobody reads the output any more: end without a message.
@@ -49,7 +51,15 @@ pub struct Failure {
 impl Failure {
     pub fn new(code: Code, message: impl Into<String>, next: impl Into<String>) -> Self {
         let (message, next) = (message.into(), next.into());
-        Self { code, message, next, is_uncertain: false, is_answered: false, quiet: false }
+        Self {
+            code,
+            message,
+            next,
+            is_uncertain: false,
+            reason: None,
+            is_answered: false,
+            quiet: false,
+        }
     }
 
     pub fn failed(message: impl Into<String>) -> Self {
@@ -63,6 +73,15 @@ impl Failure {
 
     pub fn usage(message: impl Into<String>, command: &str) -> Self {
         Self::new(Code::Usage, message, format!("geminga {command} --help"))
+    }
+
+    /// Drops the advice for something that was not found, which is usually to create it.
+    #[must_use]
+    pub fn without_advice_to_create(mut self) -> Self {
+        if let (Code::NotFound, Some(reason)) = (self.code, self.reason) {
+            self.message = self.message.replace(&format!("\n  {}", reason.advice()), "");
+        }
+        self
     }
 
     /// Prints it and gives the code to exit with.
@@ -116,11 +135,8 @@ impl From<Error> for Failure {
                         grant.principal, grant.role, grant.scope
                     )
                 };
-                Self::new(
-                    code_of(reason),
-                    message,
-                    error.missing_permission().map_or_else(|| next_of(reason), add),
-                )
+                let next = error.missing_permission().map_or_else(|| next_of(reason), add);
+                Self { reason: Some(reason), ..Self::new(code_of(reason), message, next) }
             }
             Error::Unavailable(words) => {
                 let next = match words {

@@ -23,6 +23,9 @@ struct Cli {
     global: Global,
     #[command(subcommand)]
     command: Command,
+    /// The command deletes something, so it must not advise to create what is missing.
+    #[arg(skip)]
+    is_deletion: bool,
 }
 
 const AFTER_HELP: &str = "\
@@ -107,7 +110,10 @@ fn command_line() -> clap::Command {
 fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut command = command_line();
     let mut matches = command.try_get_matches_from_mut(arguments)?;
-    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    let is_deletion = tree::is_deletion(&matches);
+    let cli =
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+    Ok(Cli { is_deletion, ..cli })
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
@@ -115,8 +121,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::failed(format!("the runtime did not start: {error}")))?;
-    let global = cli.global.clone();
-    let done = runtime.block_on(Box::pin(dispatch(cli))).map_err(|failure| global.named(failure));
+    let (global, is_deletion) = (cli.global.clone(), cli.is_deletion);
+    let done = runtime.block_on(Box::pin(dispatch(cli))).map_err(|failure| {
+        global.named(if is_deletion { failure.without_advice_to_create() } else { failure })
+    });
     flush_spans();
     if spans_are_lost() {
         output::note("the trace collector accepted no spans: they are lost");
@@ -127,7 +135,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
 }
 
 async fn dispatch(cli: Cli) -> Result<(), Failure> {
-    let Cli { global, command } = cli;
+    let Cli { global, command, .. } = cli;
     match command {
         Command::Standalone(args) => Box::pin(serve::run(*args, &global)).await,
         Command::Broker(args) => Box::pin(cluster::broker(args, &global)).await,

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgMatches, Command};
 
 /// The top-level commands by task, in the order of the help. A build without Kubernetes lacks some of them.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -22,7 +22,25 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// A command that is named by one word of a pair also answers to the other.
 const SYNONYMS: [[&str; 2]; 2] = [["delete", "rm"], ["list", "ls"]];
 
+/// The verbs that delete an object or its messages.
+const DELETIONS: [&str; 6] = ["delete", "rm", "purge", "discard", "cancel", "skip"];
+
 const SEE_GLOBAL_OPTIONS: &str = "Global options, such as --server and -o: see geminga --help";
+
+/// The names that lead to the command that was called, such as `sub`, `dlq` and `ls`, and its arguments. Aliases are resolved.
+pub(super) fn called(root: &ArgMatches) -> (Vec<&str>, &ArgMatches) {
+    let (mut path, mut matches) = (Vec::new(), root);
+    while let Some((name, below)) = matches.subcommand() {
+        path.push(name);
+        matches = below;
+    }
+    (path, matches)
+}
+
+pub(super) fn is_deletion(root: &ArgMatches) -> bool {
+    let (path, _) = called(root);
+    path.last().is_some_and(|verb| DELETIONS.contains(verb))
+}
 
 /// Adds the [`SYNONYMS`] at every level.
 pub(super) fn with_synonyms(command: Command) -> Command {

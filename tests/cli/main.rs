@@ -13,6 +13,7 @@ mod first_steps;
 mod footprint;
 mod half;
 mod harness;
+mod hints;
 mod history;
 mod kafka;
 mod loads;

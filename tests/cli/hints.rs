@@ -1,0 +1,49 @@
+//! A newcomer's guesses and slips either work, or lead to the command that was meant.
+
+use std::process::Output;
+
+use crate::harness::{Standalone, text};
+
+const NOT_FOUND: i32 = 3;
+
+/// A server with the topic `orders`.
+fn server() -> (tempfile::TempDir, Standalone) {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok(&["topic", "create", "orders"]);
+    (data, server)
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// The standard error output of a command that must have ended with this code.
+fn stderr(output: &Output, code: i32) -> String {
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    text(&output.stderr)
+}
+
+fn said(server: &Standalone, line: &str, code: i32) -> String {
+    stderr(&server.run(&words(line)), code)
+}
+
+#[test]
+fn no_deletion_advises_to_create_what_is_missing() {
+    let (_data, server) = server();
+    for line in [
+        "topic rm x",
+        "tenant delete x",
+        "ns rm x",
+        "queue rm orders x",
+        "sub purge orders x",
+        "sub dlq discard x y --all",
+        "schema rm x",
+        "amqp rm queue x --vhost x",
+    ] {
+        let error = said(&server, line, NOT_FOUND);
+        let lines: Vec<&str> = error.lines().collect();
+        assert!(matches!(lines[..], [_, next] if next.contains(" ls")), "{line}: {error}");
+    }
+    assert!(said(&server, "topic describe x", NOT_FOUND).contains("Create it"));
+}
