@@ -12,6 +12,9 @@ use super::output::printable;
 /// The next command after UNAUTHENTICATED.
 pub(crate) const CHECK_CREDENTIALS: &str = "geminga auth whoami --help";
 
+/// The SDK's words for a server's certificate of an unknown CA, which has no reason of its own.
+const UNKNOWN_CA: &str = "of a CA that is not trusted here";
+
 /// Exit codes. They are part of the contract: scripts act on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
@@ -135,7 +138,14 @@ impl From<Error> for Failure {
                         grant.principal, grant.role, grant.scope
                     )
                 };
-                let next = error.missing_permission().map_or_else(|| next_of(reason), add);
+                let next = match error.missing_permission() {
+                    Some(grant) => add(grant),
+                    None if reason == Reason::Unauthenticated && message.contains(UNKNOWN_CA) => {
+                        "the same command with --ca-file FILE, the certificate of the server's CA"
+                            .to_owned()
+                    }
+                    None => next_of(reason),
+                };
                 Self { reason: Some(reason), ..Self::new(code_of(reason), message, next) }
             }
             Error::Unavailable(words) => {

@@ -82,7 +82,10 @@ fn users_get_in_by_token_and_certificate_and_no_secret_is_in_any_log_error_or_se
     );
     run("topic ls --server-name public.example --ca-file company/ca.crt", 0);
     run("topic ls --server-name mq.example", 0);
-    assert!(run("topic ls --ca-file foreign/ca.crt", 4).contains("not trusted"));
+    for line in ["topic ls".to_owned(), format!("topic ls --server {https}")] {
+        let error = run(&format!("{line} --ca-file foreign/ca.crt"), 4);
+        assert!(error.contains("not trusted") && error.contains("with --ca-file FILE"), "{error}");
+    }
     assert!(
         run("topic ls --cert-file foreign/client-app.crt --key-file foreign/client-app.key", 4)
             .contains("certificate")
