@@ -67,14 +67,14 @@ pub enum TopicCommand {
         #[arg(long, value_name = "TIME", value_parser = policy::Retention::parse)]
         retention: Option<policy::Retention>,
     },
-    /// Add segments (partitions) to a topic, or switch it to Kafka's partitioner. Segments cannot be removed later.
+    /// Add segments (partitions) to a topic, switch it to Kafka's partitioner, or change its retention. Segments cannot be removed later.
     ///
     /// A topic with hash ranges splits its widest ranges, and order per key holds. With Kafka's or Pulsar's partitioner, and at a
     /// switch, order per key does not hold across the change: a key's new messages may be consumed before its old ones. If that
     /// matters, stop the producers and let the subscriptions catch up first.
     ///
     /// To preview the split of a range, run `geminga topic split TOPIC SEGMENT --dry-run`.
-    #[command(group(ArgGroup::new("change").args(["segments", "partitioner", "strict_publish"]).required(true).multiple(true)))]
+    #[command(group(ArgGroup::new("change").args(["segments", "partitioner", "strict_publish", "retention"]).required(true).multiple(true)))]
     Update {
         name: String,
         /// The new total number of segments.
@@ -89,6 +89,10 @@ pub enum TopicCommand {
         /// Whether the topic's rules for keys, sizes, timestamps and tombstones bind every protocol, or only Kafka producers.
         #[arg(long, value_name = "BOOL", conflicts_with_all = ["segments", "partitioner"])]
         strict_publish: Option<bool>,
+        /// Keep messages this long, such as 7d, or forever. A shorter retention deletes messages: geminga policy set --dry-run
+        /// counts them first.
+        #[arg(long, value_name = "TIME", value_parser = policy::Retention::parse, conflicts_with_all = ["segments", "partitioner", "unordered", "strict_publish"])]
+        retention: Option<policy::Retention>,
     },
     /// Split a segment under load: a new segment takes the upper part of its hash range, and order per key holds.
     ///
@@ -241,6 +245,13 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             }
             output::page(global.output, &fields, &row)?;
         }
+        TopicCommand::Update { name, retention: Some(retention), .. } => {
+            let name = topic_name(&name)?;
+            Box::pin(retention.update(&admin, &name)).await?;
+            let row =
+                json!({ "name": name.to_string(), "retention_ms": retention.value(global.output) });
+            output::page(global.output, &["name", "retention_ms"], &row)?;
+        }
         TopicCommand::Update { name, strict_publish: Some(is_strict), .. } => {
             let updated = admin.set_strict_publish(&topic_name(&name)?, is_strict).await?;
             if updated.strict_publish != is_strict {
@@ -249,7 +260,7 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
             let columns = ["name", "strict_publish"];
             output::page(global.output, &columns, &topic_row(&updated))?;
         }
-        TopicCommand::Update { name, segments, partitioner, unordered, strict_publish: None } => {
+        TopicCommand::Update { name, segments, partitioner, unordered, .. } => {
             let name = topic_name(&name)?;
             let updated = match (segments, partitioner) {
                 (None, _) => admin.use_kafka_partitioner(&name).await?,

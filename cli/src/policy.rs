@@ -7,7 +7,7 @@ use clap::{
     Arg, ArgMatches, Args, Command, Error, FromArgMatches, Subcommand,
     builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
 };
-use geminga_client::Reason;
+use geminga_client::{Admin, Reason};
 use geminga_proto::{
     admin::v1::{CheckPoliciesRequest, PoliciesResponse},
     policies::{FIELDS, Field, TIME_MAX_MS},
@@ -37,6 +37,9 @@ pub enum PolicyCommand {
         scope: Option<String>,
         #[command(flatten)]
         values: Values,
+        /// The same as --retention-ms, but the time needs a unit, as in geminga topic create.
+        #[arg(long, value_name = "TIME", value_parser = Retention::parse, conflicts_with = "retention_ms")]
+        retention: Option<Retention>,
         /// Inherit this value from the level above again; may be repeated.
         #[arg(long, value_name = "NAME", value_parser = field_names(), hide_possible_values = true)]
         unset: Vec<String>,
@@ -56,6 +59,13 @@ pub enum PolicyCommand {
 /// The values of a scope, as flags made from the table of fields.
 #[derive(Clone, Debug, Default)]
 pub struct Values(Box<Policies>);
+
+impl Values {
+    /// The values, with that of `--retention`.
+    fn with(&self, retention: Option<Retention>) -> Policies {
+        Policies { retention_ms: retention.map(|it| it.ms).or(self.0.retention_ms), ..*self.0 }
+    }
+}
 
 /// A field's unit, derived from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -270,9 +280,9 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
             let scope = scope.unwrap_or_default();
             (admin.policies(&scope).await, scope, effective, Policies::default())
         }
-        PolicyCommand::Set { scope, values, unset, dry_run } => {
+        PolicyCommand::Set { scope, values, retention, unset, dry_run } => {
             let unset = Vec::from_iter(unset.iter().map(|name| name.replace('-', "_")));
-            let (scope, set) = (scope.unwrap_or_default(), *values.0);
+            let (scope, set) = (scope.unwrap_or_default(), values.with(retention));
             let change = CheckPoliciesRequest {
                 scope: scope.clone(),
                 policies: Some(set),
@@ -285,12 +295,7 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
                 }
                 return check::dry_run(&admin, change, global.output).await;
             }
-            let effect = check::effect(&admin, change).await;
-            let answer = admin.set_policies(&scope, set, unset).await;
-            if let (Ok(_), Some(effect)) = (&answer, effect) {
-                output::note(&effect);
-            }
-            (answer, scope, false, set)
+            (apply(&admin, change).await, scope, false, set)
         }
         PolicyCommand::Check { scope } => {
             return check::check(&admin, scope.unwrap_or_default(), global.output).await;
@@ -303,6 +308,20 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
     output::list(global.output, columns, rows)?;
     note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
     Ok(())
+}
+
+/// Makes a change, and says what it deletes.
+async fn apply(
+    admin: &Admin,
+    change: CheckPoliciesRequest,
+) -> Result<PoliciesResponse, geminga_client::Error> {
+    let effect = check::effect(admin, change.clone()).await;
+    let set = change.policies.unwrap_or_default();
+    let answer = admin.set_policies(&change.scope, set, change.unset).await?;
+    if let Some(effect) = effect {
+        output::note(&effect);
+    }
+    Ok(answer)
 }
 
 /// A lower retention leaves the TTL and an evicting quota unchanged, because lowering them would cost subscriptions messages.

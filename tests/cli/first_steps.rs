@@ -161,6 +161,30 @@ fn topic_create_sets_a_retention_and_never_changes_that_of_a_topic_in_use() {
 }
 
 #[test]
+fn topic_update_and_policy_set_take_a_retention_with_a_unit_and_say_what_it_deletes() {
+    const HOUR_MS: u64 = 3_600_000;
+    let (_data, server) = server();
+    let run = |line: &str| server.run(&Vec::from_iter(line.split(' ')));
+    server.ok_with(&["produce", "orders"], "one\n");
+    let updated = json(&server, &["topic", "update", "orders", "--retention", "1h"]);
+    assert_eq!(updated["retention_ms"], HOUR_MS);
+    assert_eq!(retention(&server, "orders"), HOUR_MS);
+    error(&run("policy set public/default/orders --retention 2h"), 0);
+    for line in [
+        "topic update orders --retention 7",
+        "topic update orders --retention 7d --partitions 2",
+        "policy set public/default/orders --retention 7",
+        "policy set public/default/orders --retention 7d --retention-ms 1d",
+    ] {
+        error(&run(line), USAGE);
+    }
+    assert_eq!(retention(&server, "orders"), 2 * HOUR_MS);
+    error(&run("topic update missing --retention 7d"), NOT_FOUND);
+    let said = error(&run("topic update orders --retention 0"), 0);
+    assert!(said.contains("deletes 1 stored message"), "{said}");
+}
+
+#[test]
 fn a_retention_that_could_not_be_set_is_reported_and_a_repeat_sets_it() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let variables = [("GEMINGA_AUTH_MODE", "on")];

@@ -1,16 +1,20 @@
-//! `geminga topic create --retention`. The API takes two calls for it, so a repeat completes what the first run left undone.
+//! The flag `--retention`. For `geminga topic create` the API takes two calls, so a repeat completes what the first run left undone.
 
 use geminga_client::{Admin, Reason, TopicName};
-use geminga_proto::{admin::v1::Topic, policies::TIME_MAX_MS, v1::Policies};
+use geminga_proto::{
+    admin::v1::{CheckPoliciesRequest, Topic},
+    policies::TIME_MAX_MS,
+    v1::Policies,
+};
 use serde_json::Value;
 
-use super::{Unit, note_limits_above_retention, parse, shown};
+use super::{Unit, apply, note_limits_above_retention, parse, shown};
 use crate::{Code, Failure, Format, admin::is_known};
 
 /// The time for which a topic keeps its acknowledged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    ms: u64,
+    pub(super) ms: u64,
 }
 
 impl Retention {
@@ -60,6 +64,19 @@ impl Retention {
             );
             failure
         })?;
+        note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
+        Ok(())
+    }
+
+    /// Changes the retention of a topic that may have messages, and says what that deletes.
+    pub(crate) async fn update(self, admin: &Admin, name: &TopicName) -> Result<(), Failure> {
+        let set = Policies { retention_ms: Some(self.ms), ..Policies::default() };
+        let change = CheckPoliciesRequest {
+            scope: name.to_string(),
+            policies: Some(set),
+            ..CheckPoliciesRequest::default()
+        };
+        let answer = apply(admin, change).await?;
         note_limits_above_retention(&set, &answer.effective.unwrap_or_default());
         Ok(())
     }
