@@ -7,7 +7,7 @@ use clap::{
     Arg, ArgMatches, Args, Command, Error, FromArgMatches, Subcommand,
     builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
 };
-use geminga_client::{Admin, Reason};
+use geminga_client::{Admin, Reason, TopicName, topic_name};
 use geminga_proto::{
     admin::v1::{CheckPoliciesRequest, PoliciesResponse},
     policies::{FIELDS, Field, TIME_MAX_MS},
@@ -54,6 +54,30 @@ pub enum PolicyCommand {
         /// TENANT, TENANT/NAMESPACE or TENANT/NAMESPACE/TOPIC. Default: the cluster.
         scope: Option<String>,
     },
+}
+
+impl PolicyCommand {
+    /// If the scope is a bare name: the topic of that name, and the same command for it.
+    fn for_topic(&self) -> Option<(TopicName, String)> {
+        let (verb, scope, flags) = match self {
+            Self::Check { scope } => ("check", scope, String::new()),
+            Self::Get { scope, effective: false } => ("get", scope, String::new()),
+            Self::Get { scope, effective: true } => ("get", scope, " --effective".to_owned()),
+            Self::Set { scope, values, retention, unset, dry_run } => {
+                let policies = values.with(*retention);
+                let set = FIELDS.iter().filter_map(|field| {
+                    let value = shown(unit(field), (field.get)(&policies)?);
+                    Some(format!(" --{} {value}", flag(field)))
+                });
+                let unset = unset.iter().map(|name| format!(" --unset {name}"));
+                let dry_run = dry_run.then(|| " --dry-run".to_owned());
+                ("set", scope, set.chain(unset).chain(dry_run).collect::<String>())
+            }
+        };
+        let topic = topic_name(scope.as_deref().filter(|scope| !scope.contains('/'))?).ok()?;
+        let command = format!("geminga policy {verb} {topic}{flags}");
+        Some((topic, command))
+    }
 }
 
 /// The values of a scope, as flags made from the table of fields.
@@ -274,19 +298,30 @@ impl FromArgMatches for Values {
 }
 
 pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<(), Failure> {
+    let meant = command.for_topic();
+    Box::pin(run(command, global)).await.map_err(|failure| match meant {
+        Some((topic, next)) if failure.reason == Some(Reason::TenantNotFound) => {
+            let mut failure = failure.without_advice_to_create();
+            failure.message = format!("{}\n  {}", failure.message, bare_name_hint(&topic));
+            failure.next = next;
+            failure
+        }
+        _ => failure,
+    })
+}
+
+async fn run(command: PolicyCommand, global: &Global) -> Result<(), Failure> {
     let admin = global.client().await?.admin();
-    let (answer, scope, effective, set) = match command {
+    let (answer, effective, set) = match command {
         PolicyCommand::Get { scope, effective } => {
-            let scope = scope.unwrap_or_default();
-            (admin.policies(&scope).await, scope, effective, Policies::default())
+            (admin.policies(&scope.unwrap_or_default()).await?, effective, Policies::default())
         }
         PolicyCommand::Set { scope, values, retention, unset, dry_run } => {
-            let unset = Vec::from_iter(unset.iter().map(|name| name.replace('-', "_")));
-            let (scope, set) = (scope.unwrap_or_default(), values.with(retention));
+            let set = values.with(retention);
             let change = CheckPoliciesRequest {
-                scope: scope.clone(),
+                scope: scope.unwrap_or_default(),
                 policies: Some(set),
-                unset: unset.clone(),
+                unset: unset.iter().map(|name| name.replace('-', "_")).collect(),
                 ..CheckPoliciesRequest::default()
             };
             if dry_run {
@@ -295,13 +330,12 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
                 }
                 return check::dry_run(&admin, change, global.output).await;
             }
-            (apply(&admin, change).await, scope, false, set)
+            (apply(&admin, change).await?, false, set)
         }
         PolicyCommand::Check { scope } => {
             return check::check(&admin, scope.unwrap_or_default(), global.output).await;
         }
     };
-    let answer = answer.map_err(|error| refused(error, &scope))?;
     let rows = rows(&answer, effective, global.output);
     let columns = ["policy", "effective", "source", "own"];
     let columns = if effective { &columns[..3] } else { &columns[..] };
@@ -311,10 +345,7 @@ pub(crate) async fn policy(command: PolicyCommand, global: &Global) -> Result<()
 }
 
 /// Makes a change, and says what it deletes.
-async fn apply(
-    admin: &Admin,
-    change: CheckPoliciesRequest,
-) -> Result<PoliciesResponse, geminga_client::Error> {
+async fn apply(admin: &Admin, change: CheckPoliciesRequest) -> Result<PoliciesResponse, Failure> {
     let effect = check::effect(admin, change.clone()).await;
     let set = change.policies.unwrap_or_default();
     let answer = admin.set_policies(&change.scope, set, change.unset).await?;
@@ -345,17 +376,9 @@ fn note_limits_above_retention(set: &Policies, effective: &Policies) {
     }
 }
 
-/// In other commands a bare name is a topic, here it is a tenant; the hint tells users that meant the topic.
-fn refused(error: geminga_client::Error, scope: &str) -> Failure {
-    let no_tenant = error.reason() == Some(Reason::TenantNotFound) && !scope.contains('/');
-    let mut failure = Failure::from(error.clone());
-    if no_tenant {
-        let topic = format!("public/default/{scope}");
-        failure.message =
-            format!("{error}\n  Here a name alone is a tenant; the topic is {topic}.");
-        failure.next = format!("geminga policy get {topic}");
-    }
-    failure
+/// In other commands a bare name is a topic, in a scope it is a tenant. The hint is for users who meant the topic.
+pub(crate) fn bare_name_hint(topic: &TopicName) -> String {
+    format!("Here a name alone is a tenant; the topic is {topic}.")
 }
 
 fn rows(answer: &PoliciesResponse, only_effective: bool, format: Format) -> Vec<Value> {

@@ -47,3 +47,20 @@ fn no_deletion_advises_to_create_what_is_missing() {
     }
     assert!(said(&server, "topic describe x", NOT_FOUND).contains("Create it"));
 }
+
+#[test]
+fn a_policy_command_with_a_topic_s_bare_name_is_repeated_with_its_full_name() {
+    let (_data, server) = server();
+    for line in [
+        "policy get orders --effective",
+        "policy check orders",
+        "policy set orders --retention-ms 7d --backlog-action hold --unset ttl-ms",
+        "policy set orders --retention-bytes 10MiB --dry-run",
+    ] {
+        let (error, meant) =
+            (said(&server, line, NOT_FOUND), line.replace("orders", "public/default/orders"));
+        assert!(error.ends_with(&format!("next: geminga {meant}\n")), "{error}");
+        assert!(error.contains("a name alone is a tenant") && !error.contains("Create"), "{error}");
+        said(&server, &meant, 0);
+    }
+}

@@ -7,7 +7,6 @@ use geminga_proto::admin::v1::{CheckPoliciesRequest, TopicRetention};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::refused;
 use crate::{Code, Failure, Format, output};
 
 /// The longest that a change waits for the count of what it deletes.
@@ -33,8 +32,8 @@ async fn all_topics(
     admin: &Admin,
     request: CheckPoliciesRequest,
 ) -> Result<Vec<TopicRetention>, Failure> {
-    let (scope, mut topics) = (request.scope.clone(), Vec::new());
-    read_pages(admin, request, &mut topics).await.map_err(|error| refused(error, &scope))?;
+    let mut topics = Vec::new();
+    read_pages(admin, request, &mut topics).await?;
     topics.sort_by(|one, other| one.topic.cmp(&other.topic));
     Ok(topics)
 }
