@@ -1,12 +1,16 @@
 //! `geminga auth`, `grant`, `token` and `principal`.
 
 use clap::Subcommand;
-use geminga_client::permissions::{Action, Grant, Principal, Scope, TokenHash};
+use geminga_client::{
+    Admin, Reason,
+    permissions::{Action, Grant, Principal, Scope, TokenHash},
+    topic_name,
+};
 use geminga_proto::{admin::v1 as pb, names::TenantName};
 use geminga_runtime::units::Period;
 use serde_json::{Value, json};
 
-use super::{Code, Failure, Format, Global, output};
+use super::{Code, Failure, Format, Global, output, policy::bare_name_hint};
 
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
@@ -192,6 +196,7 @@ pub(crate) async fn grant(command: GrantCommand, global: &Global) -> Result<(), 
                 grant.role,
                 grant.scope.in_words()
             ));
+            Box::pin(warn_if_topic_was_meant(&admin, &grant)).await;
             return output::page(global.output, &GRANT_COLUMNS, &grant_row(&(&grant).into()));
         }
         GrantCommand::Rm(args) => {
@@ -201,6 +206,23 @@ pub(crate) async fn grant(command: GrantCommand, global: &Global) -> Result<(), 
         GrantCommand::Ls { scope, principal } => admin.grants(principal.as_ref(), &scope).await?,
     };
     output::list(global.output, &GRANT_COLUMNS, grants.iter().map(grant_row))
+}
+
+/// A grant may precede its tenant, so this is no error. A caller who may not describe the tenant and the topic gets no warning.
+async fn warn_if_topic_was_meant(admin: &Admin, grant: &Grant) {
+    let Scope::Tenant(tenant) = &grant.scope else { return };
+    let Ok(topic) = topic_name(tenant.as_str()) else { return };
+    if !grant.principal.can_have_rights_on(&Scope::Topic(topic.clone())) {
+        return;
+    }
+    let refusal = admin.tenant(tenant).await.err().and_then(|error| error.reason());
+    if refusal == Some(Reason::TenantNotFound) && admin.topic(&topic).await.is_ok() {
+        let given = format!("{} {}", output::shell_word(grant.principal.as_str()), grant.role);
+        output::note(&format!(
+            "warning: there is no tenant {tenant}. {}\n  For the topic, run: geminga grant add {given} {topic}\n  To revoke this grant, run: geminga grant rm {given} {tenant}",
+            bare_name_hint(&topic)
+        ));
+    }
 }
 
 pub(crate) async fn token(command: TokenCommand, global: &Global) -> Result<(), Failure> {

@@ -64,3 +64,19 @@ fn a_policy_command_with_a_topic_s_bare_name_is_repeated_with_its_full_name() {
         said(&server, &meant, 0);
     }
 }
+
+#[test]
+fn a_grant_on_a_missing_tenant_with_a_topic_s_name_is_added_with_a_warning() {
+    let (_data, server) = server();
+    let run = |line: &str| said(&server, line, 0);
+    let warning = run("grant add user:shop consume orders");
+    for meant in
+        ["grant add user:shop consume public/default/orders", "grant rm user:shop consume orders"]
+    {
+        assert!(warning.contains(&format!("run: geminga {meant}\n")), "{warning}");
+        assert!(!run(meant).contains("warning"), "{meant}");
+    }
+    assert!(!run("grant add user:shop consume planned").contains("warning"));
+    run("tenant create orders");
+    assert!(!run("grant add user:shop consume orders").contains("warning"));
+}
