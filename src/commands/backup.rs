@@ -125,6 +125,12 @@ fn settings(flags: &BrokerFlags) -> Result<Effective, Failure> {
 const LS: &str = "geminga backup ls";
 const SHOW: &str = "geminga config show broker";
 
+/// For the errors that a standalone's user meets, who has neither an etcd nor a storage for backups.
+fn with_standalone_advice(mut failure: Failure) -> Failure {
+    failure.message += "\n  This command is for a cluster. To back up a standalone, stop it and copy its data directory.";
+    failure
+}
+
 fn failed(error: BackupFileError) -> Failure {
     let (code, next) = match &error {
         BackupFileError::Store(_) | BackupFileError::Storage(_) | BackupFileError::Marker(_) => {
@@ -166,7 +172,7 @@ async fn storage(
 ) -> Result<BackupStorage, Failure> {
     let Some(Location { key, url, config }) = roles::broker::backup_location(settings) else {
         let why = "no object storage is set: name a file, or give --backup-url";
-        return Err(Failure::new(Code::Usage, why, SHOW));
+        return Err(with_standalone_advice(Failure::new(Code::Usage, why, SHOW)));
     };
     let cluster = match cluster {
         Some(cluster) => cluster,
@@ -264,7 +270,7 @@ pub(crate) async fn backup(args: BackupArgs, global: &Global) -> Result<(), Fail
             let settings = settings(&flags)?;
             let store = roles::store(&settings).await?;
             let reader = BackupReader::new(store.clone(), SystemClock.now().0).await;
-            let reader = reader.map_err(unanswered)?;
+            let reader = reader.map_err(unanswered).map_err(with_standalone_advice)?;
             let cluster = Cluster::decode(&reader.head.cluster);
             let cluster = cluster.map_err(|error| Failure::failed(error.to_string()))?;
             let revision = geminga_metadata::Revision(reader.head.revision);

@@ -4,7 +4,9 @@ use std::process::Output;
 
 use crate::harness::{Standalone, text};
 
+const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
+const UNAVAILABLE: i32 = 5;
 
 /// A server with the topic `orders`.
 fn server() -> (tempfile::TempDir, Standalone) {
@@ -79,4 +81,15 @@ fn a_grant_on_a_missing_tenant_with_a_topic_s_name_is_added_with_a_warning() {
     assert!(!run("grant add user:shop consume planned").contains("warning"));
     run("tenant create orders");
     assert!(!run("grant add user:shop consume orders").contains("warning"));
+}
+
+#[test]
+fn backup_says_how_a_standalone_is_backed_up() {
+    let (_data, server) = server();
+    for (verb, code) in [("now", UNAVAILABLE), ("ls", USAGE)] {
+        // The default address may be that of somebody's etcd.
+        let line = format!("backup {verb} --metadata-endpoints {}", server.server);
+        let error = said(&server, &line, code);
+        assert!(error.contains("standalone, stop it and copy its data directory"), "{error}");
+    }
 }
