@@ -7,6 +7,7 @@ mod config;
 mod greeting;
 mod health;
 mod serve;
+mod tips;
 mod tree;
 
 use std::{ffi::OsString, process::ExitCode, time::Duration};
@@ -109,7 +110,8 @@ fn command_line() -> clap::Command {
 
 fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut command = command_line();
-    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    let parsed = command.try_get_matches_from_mut(&arguments);
+    let mut matches = parsed.map_err(|error| tips::with_tips(error, arguments))?;
     let is_deletion = tree::is_deletion(&matches);
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::harness::{Standalone, text};
+use crate::harness::{Standalone, geminga, text};
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -91,5 +91,42 @@ fn backup_says_how_a_standalone_is_backed_up() {
         let line = format!("backup {verb} --metadata-endpoints {}", server.server);
         let error = said(&server, &line, code);
         assert!(error.contains("standalone, stop it and copy its data directory"), "{error}");
+    }
+}
+
+/// The error of a line that does not parse.
+fn usage_error(line: &str) -> String {
+    stderr(&geminga().args(words(line)).output().expect("it runs"), USAGE)
+}
+
+#[test]
+fn a_guessed_word_leads_to_commands_that_exist() {
+    for word in words("ls list delete rm dlq publish send status version lag acl") {
+        let error = usage_error(&format!("-o json {word} orders"));
+        assert!(error.contains("tip: try: ") && !error.contains("similar"), "{error}");
+        for tip in error.lines().filter(|line| line.contains("tip: ")) {
+            let (_, meant) = tip.split_once("geminga ").expect("a command");
+            stderr(&geminga().args(words(meant)).arg("--help").output().expect("it runs"), 0);
+        }
+    }
+    assert!(usage_error("topik").contains("'topic'"));
+    assert!(!usage_error("topic status").contains("try: "));
+}
+
+#[test]
+fn a_message_as_an_argument_and_a_subscription_without_its_topic_get_the_command_to_type() {
+    for (line, tip) in [
+        ("produce orders hello", "input, one per line: echo hello | geminga produce orders\n"),
+        ("produce -k a orders {}", "echo '{}' | geminga produce orders\n"),
+        ("queue create emails", "geminga sub create TOPIC emails\n"),
+        ("group describe billing", "the topic comes first"),
+        ("sub dlq list billing", "geminga sub dlq ls TOPIC billing\n"),
+    ] {
+        let error = usage_error(line);
+        assert!(error.contains(tip), "{line}: {error}");
+    }
+    for line in ["produce orders --keyy a", "queue create", "sub seek orders billing"] {
+        let error = usage_error(line);
+        assert!(!error.contains("echo") && !error.contains("comes first"), "{line}: {error}");
     }
 }
