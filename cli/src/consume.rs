@@ -44,7 +44,7 @@ pub struct ConsumeArgs {
     topic: Option<String>,
     /// The subscription, which records the messages that were accepted (acknowledged). Without one, the command prints the topic's
     /// messages, waits for more, and changes nothing.
-    #[arg(short, long, value_name = "NAME")]
+    #[arg(short, long, visible_alias = "group", value_name = "NAME")]
     subscription: Option<String>,
     /// Read without a subscription: no message is acknowledged, and no position is stored. This is the default without -s.
     #[arg(long, conflicts_with_all = ["subscription", "kind", "then", "no_ack", "name"])]

@@ -69,7 +69,7 @@ pub struct DescribeArgs {
     #[arg(value_name = "SEGMENT:OFFSET", value_parser = message_id)]
     id: args::Range,
     /// Only this subscription.
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "group")]
     subscription: Option<String>,
     /// The bytes that may be scanned for its dead letters and replays; at most 1GiB.
     #[arg(long, default_value = "64MiB", value_name = "BYTES", value_parser = args::bytes)]

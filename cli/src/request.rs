@@ -52,7 +52,7 @@ pub struct ReplyArgs {
     /// The reply. Default: all of standard input.
     value: Option<String>,
     /// Print each request of this subscription, reply to it, and accept it. A missing subscription is created as a shared one.
-    #[arg(short, long, value_name = "NAME")]
+    #[arg(short, long, visible_alias = "group", value_name = "NAME")]
     subscription: Option<String>,
     /// Reply with each request's own value.
     #[arg(long, requires = "subscription", conflicts_with = "value")]

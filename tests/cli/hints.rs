@@ -130,3 +130,11 @@ fn a_message_as_an_argument_and_a_subscription_without_its_topic_get_the_command
         assert!(!error.contains("echo") && !error.contains("comes first"), "{line}: {error}");
     }
 }
+
+#[test]
+fn consume_takes_a_group_for_a_subscription() {
+    let (_data, server) = server();
+    server.ok_with(&["produce", "orders"], "one\n");
+    assert_eq!(server.ok(&words("consume orders --group billing --from earliest -n 1")), "one\n");
+    said(&server, "sub describe orders billing", 0);
+}
