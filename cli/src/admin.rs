@@ -284,9 +284,16 @@ pub(crate) async fn topic(command: TopicCommand, global: &Global) -> Result<(), 
         TopicCommand::Split(args) => split::run(&admin, args, global.output).await?,
         TopicCommand::Half(command) => half::run(&admin, command, global.output).await?,
         TopicCommand::Ls { namespace } => {
-            let found = listing::topics(&admin, namespace.as_deref()).await?;
+            let (found, searched) = listing::topics(&admin, namespace.as_deref()).await?;
             let rows = found.iter().map(topic_row);
             output::list(global.output, &["name", "segments", "layout_epoch", "created_at"], rows)?;
+            if found.is_empty() {
+                listing::note_searched(
+                    global.output,
+                    &searched,
+                    "geminga topic ls TENANT/NAMESPACE",
+                );
+            }
         }
         TopicCommand::Describe { name } => {
             let found = admin.topic(&topic_name(&name)?).await?;

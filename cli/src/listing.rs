@@ -10,7 +10,7 @@ use geminga_client::{
 };
 use geminga_proto::admin::v1::{Subscription, Topic};
 
-use super::Failure;
+use super::{Failure, Format, output};
 
 /// Subscriptions that are described at a time.
 const DESCRIBED_AT_ONCE: usize = 16;
@@ -18,22 +18,34 @@ const DESCRIBED_AT_ONCE: usize = 16;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The topics of the named namespace. Without one, those of public/default; for a caller who may not list that, those of the
-/// namespaces that the caller may list.
-pub(super) async fn topics(admin: &Admin, namespace: Option<&str>) -> Result<Vec<Topic>, Failure> {
-    let refusal = match admin.topics(&namespace_name(namespace.unwrap_or("public/default"))?).await
-    {
+/// namespaces that the caller may list. Also returns the namespaces that were searched.
+pub(super) async fn topics(
+    admin: &Admin,
+    namespace: Option<&str>,
+) -> Result<(Vec<Topic>, Vec<NamespaceName>), Failure> {
+    let first = namespace_name(namespace.unwrap_or("public/default"))?;
+    let listed = admin.topics(&first).await;
+    let refusal = match listed {
         Err(error) if namespace.is_none() && error.missing_permission().is_some() => error,
-        listed => return Ok(listed?),
+        listed => return Ok((listed?, vec![first])),
     };
     let namespaces = granted_namespaces(admin).await?;
     if namespaces.is_empty() {
         return Err(refusal.into());
     }
     let mut found = Vec::new();
-    for namespace in namespaces {
-        found.extend(or_empty(admin.topics(&namespace).await)?);
+    for namespace in &namespaces {
+        found.extend(or_empty(admin.topics(namespace).await)?);
     }
-    Ok(found)
+    Ok((found, namespaces.into_iter().collect()))
+}
+
+/// Says below an empty table which namespaces were searched, if any. `other` is the argument that names another.
+pub(super) fn note_searched(format: Format, searched: &[NamespaceName], other: &str) {
+    if format == Format::Table && !searched.is_empty() {
+        let names: Vec<String> = searched.iter().map(ToString::to_string).collect();
+        output::note(&format!("none in {}; to look elsewhere, use {other}", names.join(", ")));
+    }
 }
 
 /// The namespaces that the caller's grants on tenants and namespaces allow to list.
@@ -64,16 +76,17 @@ fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
     }
 }
 
-/// The subscriptions of all [`topics`].
+/// The subscriptions of all [`topics`], and the namespaces that were searched.
 pub(super) async fn subscriptions(
     admin: &Admin,
     namespace: Option<&str>,
-) -> Result<Vec<Subscription>, Failure> {
+) -> Result<(Vec<Subscription>, Vec<NamespaceName>), Failure> {
+    let (listed, searched) = topics(admin, namespace).await?;
     let mut found = Vec::new();
-    for topic in topics(admin, namespace).await? {
+    for topic in listed {
         found.extend(or_empty(admin.subscriptions(&topic_name(&topic.name)?).await)?);
     }
-    Ok(found)
+    Ok((found, searched))
 }
 
 /// The backlog of each subscription, in messages; `None` where the server does not tell it in time.

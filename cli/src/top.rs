@@ -217,7 +217,7 @@ async fn look(
     namespace: Option<&str>,
 ) -> Result<Look, Failure> {
     let names = if names.is_empty() {
-        let listed = listing::topics(admin, namespace).await?;
+        let (listed, _) = listing::topics(admin, namespace).await?;
         if listed.len() > TOPICS_MAX {
             let words = format!("there are {} topics: name those to watch", listed.len());
             return Err(Failure::new(Code::Usage, words, "geminga topic ls"));

@@ -138,3 +138,20 @@ fn consume_takes_a_group_for_a_subscription() {
     assert_eq!(server.ok(&words("consume orders --group billing --from earliest -n 1")), "one\n");
     said(&server, "sub describe orders billing", 0);
 }
+
+#[test]
+fn an_empty_table_says_where_it_looked() {
+    let (_data, server) = server();
+    said(&server, "ns create shop", 0);
+    for (line, note) in [
+        ("queue ls", "none in public/default; to look elsewhere, use --namespace "),
+        ("amqp ls queues", "none in public/default; to look elsewhere, use --vhost "),
+        ("topic ls shop", "none in public/shop; "),
+    ] {
+        let notes = said(&server, line, 0);
+        assert!(notes.contains(note), "{line}: {notes}");
+        assert_eq!(said(&server, &format!("{line} -o json"), 0), "", "{line}");
+    }
+    said(&server, "queue create orders billing", 0);
+    assert_eq!(said(&server, "queue ls", 0), "");
+}

@@ -34,7 +34,7 @@ pub(crate) use self::{
     rows::{Change, Row},
     unknown::{UNKNOWN, UnknownFields},
 };
-use super::{Code, Failure, Format, Global, confirm::confirm, output};
+use super::{Code, Failure, Format, Global, confirm::confirm, listing, output};
 
 #[derive(Debug, Subcommand)]
 pub enum AmqpCommand {
@@ -147,7 +147,12 @@ async fn list(
     if format == Format::Table {
         rows.iter_mut().for_each(reword_for_table);
     }
-    output::list(format, columns, rows)
+    let is_empty = rows.is_empty();
+    output::list(format, columns, rows)?;
+    if is_empty {
+        listing::note_searched(format, std::slice::from_ref(namespace), "--vhost NAME");
+    }
+    Ok(())
 }
 
 fn reword_for_table(row: &mut Value) {

@@ -239,8 +239,8 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             describe(&updated, false, global.output)?;
         }
         SubCommand::Ls { topic, namespace } => {
-            let found = match topic {
-                Some(topic) => admin.subscriptions(&topic_name(&topic)?).await?,
+            let (found, searched) = match topic {
+                Some(topic) => (admin.subscriptions(&topic_name(&topic)?).await?, Vec::new()),
                 None => listing::subscriptions(&admin, namespace.as_deref()).await?,
             };
             let mut rows: Vec<Value> = found.iter().map(|sub| row(sub, false)).collect();
@@ -249,6 +249,9 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             }
             let columns = ["name", "topic", "type", "backlog_messages", "start", "created_at"];
             output::list(global.output, &columns, rows)?;
+            if found.is_empty() {
+                listing::note_searched(global.output, &searched, "--namespace TENANT/NAMESPACE");
+            }
         }
         SubCommand::Describe { topic, name } => {
             let name = SubscriptionName::parse(&name)?;
