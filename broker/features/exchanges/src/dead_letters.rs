@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use geminga_core::{
-    Refusal,
+    DelayOwner, Refusal,
     extension::{DeadLetterBatch, DeadLetterIdentity, DeadLetterRoutes, RoutedDeadLetter},
 };
 use geminga_dispatcher::DeadLetterCause;
@@ -38,7 +38,7 @@ pub(crate) async fn route(
     letters: DeadLetterBatch,
 ) -> Result<DeadLetterRoutes, Refusal> {
     let topic = letters.topic.clone();
-    let are_due = letters.subscription.delaying_exchange().is_some();
+    let are_due = letters.subscription.is_of_delay_topic();
     let outcome = if are_due { "unroutable" } else { "dead_letter_dropped" };
     // The segment may have learned of a switch before this broker, whose lease is then of the earlier phase.
     shared.services.standby.cached_pairings().check_writable(topic.namespace())?;
@@ -57,11 +57,14 @@ pub(crate) async fn choose_queues(
     are_stored: bool,
 ) -> Result<(DeadLetterRoutes, u64), Refusal> {
     let DeadLetterBatch { topic, subscription, letters, .. } = letters;
-    if let Some(queue) = subscription.awaited_queue() {
-        return Ok((delay_topics::pass_on(shared, topic.namespace(), queue, letters)?, 0));
-    }
-    if let Some(exchange) = subscription.delaying_exchange() {
-        return delay_topics::route_due(shared, &topic, exchange, letters, are_stored).await;
+    match subscription.delay_owner(&topic) {
+        Some(DelayOwner::Queue(queue)) => {
+            return Ok((vec![(queue, delay_topics::pass_on(shared, letters))], 0));
+        }
+        Some(DelayOwner::Exchange(exchange)) => {
+            return delay_topics::route_due(shared, &topic, &exchange, letters, are_stored).await;
+        }
+        None => {}
     }
     let definition = Definition::of_attributes(&subscription.attributes).unwrap_or_default();
     let Some(exchange) = definition.dead_letter_exchange() else { return Ok((Vec::new(), 0)) };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use geminga_core::{
-    Refusal, Topic,
+    DelayOwner, Refusal, Topic,
     extension::{DeadLetterRoutes, OutgoingDeadLetter, RoutedDeadLetter},
 };
 use geminga_proto::{
@@ -72,20 +72,15 @@ async fn find(
 }
 
 /// The copies of the messages in a queue's delay topic.
-///
-/// # Errors
-/// INVALID_NAME.
 pub(crate) fn pass_on(
     shared: &SharedContext,
-    namespace: &NamespaceName,
-    queue: &str,
     due: Vec<OutgoingDeadLetter>,
-) -> Result<DeadLetterRoutes, Refusal> {
+) -> Vec<RoutedDeadLetter> {
     let now_ms = shared.core.handle().now_ms();
     let copies = due.into_iter().map(|OutgoingDeadLetter { number, record, schedule, .. }| {
         RoutedDeadLetter { number, record, schedule: without_past_delay(schedule, now_ms) }
     });
-    Ok(vec![(TopicName::parse(&format!("{namespace}/{queue}"))?, copies.collect())])
+    copies.collect()
 }
 
 /// A TTL or a quota that somebody has set on a delay topic releases a message early. It then waits in its queues.
@@ -155,9 +150,9 @@ pub(crate) async fn run_cleanup(shared: SharedContext) {
         if !is_first {
             continue;
         }
-        for (topic, exchange) in shared.services.queues.delay_topics() {
+        for (topic, owner) in shared.services.queues.delay_topics() {
             let check = async {
-                if is_unused(&shared, &topic, &exchange).await? {
+                if is_unused(&shared, &topic, &owner).await? {
                     unused.insert(topic.id);
                     if before.contains(&topic.id) {
                         shared.services.queues.delete_delay_topic_if_empty(&topic).await?;
@@ -174,14 +169,21 @@ pub(crate) async fn run_cleanup(shared: SharedContext) {
 
 /// Whether no message can enter a delay topic any more. An exchange that routes on publish for now may return to it.
 #[boxed]
-async fn is_unused(shared: &SharedContext, topic: &Topic, exchange: &str) -> Result<bool, Refusal> {
+async fn is_unused(
+    shared: &SharedContext,
+    topic: &Topic,
+    owner: &DelayOwner,
+) -> Result<bool, Refusal> {
     let namespace = topic.name.namespace();
     if shared.services.standby.cached_pairings().is_standby(namespace) {
         return Ok(false);
     }
-    if exchange.is_empty() {
-        return Ok(!shared.services.queues.delays_for_queue(topic));
-    }
+    let exchange = match owner {
+        DelayOwner::Exchange(exchange) => exchange.as_str(),
+        DelayOwner::Queue(queue) => {
+            return Ok(!shared.services.queues.delays_for_queue(&topic.name, queue));
+        }
+    };
     let look = |topology: &Topology| -> Result<_, Refusal> { Ok(topology.id_of(true, exchange)) };
     let current = read(shared, namespace, look).await?;
     let current = current.map(|id| DelayTopic { exchange: exchange.to_owned(), id });

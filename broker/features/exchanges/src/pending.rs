@@ -83,6 +83,7 @@ impl Future for PendingConfirm {
 pub(crate) struct DelayedCopy {
     pub payload: Bytes,
     pub due_ms: u64,
+    /// Earlier than [`Pending::since`] by the wait for memory, during which its exchange can be deleted too.
     pub routed_at: Instant,
     /// Its other queues, in order.
     pub except: Vec<TopicName>,

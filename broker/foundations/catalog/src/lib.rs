@@ -79,7 +79,9 @@ pub use self::{
     scope_settings::{AutoCreation, ScopeChange, ScopeSettings},
     settings::{lease, settings, settings_with_any_lease, start_of, with_defaults},
     standby::promoted,
-    subscriptions::{NewSubscriptionOptions, Start, State, Subscription, SubscriptionFlags},
+    subscriptions::{
+        DelayOwner, NewSubscriptionOptions, Start, State, Subscription, SubscriptionFlags,
+    },
     tenants::{Namespace, Tenant},
     topics::{NewTopic, SegmentRange, Topic},
 };

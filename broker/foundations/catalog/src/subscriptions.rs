@@ -109,6 +109,15 @@ impl NewSubscriptionOptions {
     }
 }
 
+/// The exchange or queue that a delay topic belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DelayOwner {
+    /// The exchange of this name routes the messages when they are due.
+    Exchange(String),
+    /// All messages are due, and go to the queue with this topic.
+    Queue(TopicName),
+}
+
 impl Subscription {
     /// Begins the attributes of a subscription whose filter RocketMQ consumers have set. No protobuf message begins with a zero, so no
     /// other protocol takes these attributes for its own.
@@ -135,18 +144,19 @@ impl Subscription {
         self.attributes.starts_with(Self::ROCKETMQ_MARK)
     }
 
-    /// The exchange whose delay topic it belongs to; empty for that of a queue. Its expired messages and dead letters are then those
-    /// that have come due.
-    pub fn delaying_exchange(&self) -> Option<&str> {
-        if self.awaited_queue().is_some() {
-            return Some("");
-        }
-        std::str::from_utf8(self.attributes.strip_prefix(Self::DELAY_MARK)?).ok()
+    /// Whether it belongs to a delay topic. Its expired messages and dead letters are then those that have come due.
+    pub fn is_of_delay_topic(&self) -> bool {
+        self.attributes.starts_with(Self::DELAY_MARK) || self.attributes.starts_with(Self::DUE_MARK)
     }
 
-    /// The topic in its namespace that all its messages go to, if it belongs to the delay topic of a queue.
-    pub fn awaited_queue(&self) -> Option<&str> {
-        std::str::from_utf8(self.attributes.strip_prefix(Self::DUE_MARK)?).ok()
+    /// The owner of its topic, which has this name, if that is a delay topic.
+    pub fn delay_owner(&self, topic: &TopicName) -> Option<DelayOwner> {
+        let after = |mark: &[u8]| std::str::from_utf8(self.attributes.strip_prefix(mark)?).ok();
+        if let Some(exchange) = after(Self::DELAY_MARK) {
+            return Some(DelayOwner::Exchange(exchange.to_owned()));
+        }
+        let queue = format!("{}/{}", topic.namespace(), after(Self::DUE_MARK)?);
+        TopicName::parse(&queue).ok().map(DelayOwner::Queue)
     }
 
     /// Whether it may still become key-shared on demand.

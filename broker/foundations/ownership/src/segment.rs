@@ -357,7 +357,7 @@ impl Segment {
                 is_placeholder,
                 is_reserved,
                 releases_delayed: self.id().topic.is_scheduled_log()
-                    || subscription.delaying_exchange().is_some(),
+                    || subscription.is_of_delay_topic(),
             },
         );
         self.ledger.set_reserved(*id, is_reserved);

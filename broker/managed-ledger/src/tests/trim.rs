@@ -13,6 +13,16 @@ async fn settle_all(log: &ManagedLedger) {
     log.settle(SUB, Settlement::UpTo(last)).await.expect("settled");
 }
 
+/// A log whose first owner has stored some messages and died, and the end of those.
+async fn taken_over(world: &World) -> (ManagedLedger, Offset) {
+    let node = world.node();
+    let log = node.load().await;
+    Producer::named(&log, "p", 1).await.store(&log, 3).await;
+    let end = log.next_offset();
+    node.kill();
+    (world.node().load().await, end)
+}
+
 #[tokio::test(start_paused = true)]
 async fn messages_that_all_subscriptions_settled_are_deleted_once_a_policy_is_set() {
     let (world, _cold) = cold_world().await;
@@ -99,12 +109,7 @@ async fn without_subscriptions_everything_stays_unless_retention_says_otherwise(
 #[tokio::test(start_paused = true)]
 async fn retention_without_subscriptions_writes_its_snapshot_and_trims_without_waiting_for_ticks() {
     let world = World::new().await;
-    let node = world.node();
-    let log = node.load().await;
-    Producer::named(&log, "p", 1).await.store(&log, 3).await;
-    let end = log.next_offset();
-    node.kill();
-    let log = world.node().load().await;
+    let (log, end) = taken_over(&world).await;
     log.set_policy(TierPolicy { retention_ms: Some(0), ..TierPolicy::default() });
     pass(1.0).await;
     assert_eq!(log.first_offset(), end);
@@ -113,12 +118,7 @@ async fn retention_without_subscriptions_writes_its_snapshot_and_trims_without_w
 #[tokio::test(start_paused = true)]
 async fn readers_have_two_minutes_after_a_takeover_before_their_messages_are_trimmed() {
     let world = World::new().await;
-    let node = world.node();
-    let log = node.load().await;
-    Producer::named(&log, "p", 1).await.store(&log, 3).await;
-    let end = log.next_offset();
-    node.kill();
-    let log = world.node().load().await;
+    let (log, end) = taken_over(&world).await;
     let keeps_nothing = TierPolicy { retention_ms: Some(0), ..TierPolicy::default() };
     log.set_policy(TierPolicy { waits_for_readers: true, ..keeps_nothing });
     pass(110.0).await;

@@ -31,7 +31,7 @@ fn due() -> SubscriptionName {
 /// The subscription of a delay topic, if the cache shows this topic as one.
 pub(crate) fn cached(shared: &SharedContext, topic: TopicId) -> Option<Subscription> {
     let found = shared.metadata_cache.subscription(topic, &due());
-    found.filter(|found| found.state == State::Ready && found.delaying_exchange().is_some())
+    found.filter(|found| found.state == State::Ready && found.is_of_delay_topic())
 }
 
 /// Creates the topic and its subscription, unless they exist.
@@ -79,7 +79,7 @@ pub(crate) async fn create(
 }
 
 /// The name of a queue's delay topic. A successor of the queue gets another one.
-fn name_for(shared: &SharedContext, queue: &TopicName) -> Option<TopicName> {
+pub(crate) fn name_for(shared: &SharedContext, queue: &TopicName) -> Option<TopicName> {
     let id = shared.metadata_cache.topic_named(queue)?.id.0;
     TopicName::parse(&format!("{}/{}~{id:016x}~due", queue.namespace(), part(queue.topic()))).ok()
 }
@@ -117,20 +117,14 @@ pub(crate) async fn of_queue(
 }
 
 /// Whether the queue of this delay topic was deleted, and another one has its name.
-pub(crate) fn has_other_queue(shared: &SharedContext, topic: &TopicName, queue: &str) -> bool {
-    let queue = TopicName::parse(&format!("{}/{queue}", topic.namespace())).ok();
+pub(crate) fn has_other_queue(
+    shared: &SharedContext,
+    topic: &TopicName,
+    queue: &TopicName,
+) -> bool {
     // A cache that shows the delay topic shows no earlier queue than its own.
     shared.metadata_cache.topic_named(topic).is_some()
-        && queue.and_then(|queue| name_for(shared, &queue)).is_some_and(|name| name != *topic)
-}
-
-/// Whether this is the delay topic of a queue that still exists.
-pub(crate) fn has_queue(shared: &SharedContext, topic: &Topic) -> bool {
-    let name = cached(shared, topic.id).and_then(|found| {
-        let queue = format!("{}/{}", topic.name.namespace(), found.awaited_queue()?);
-        name_for(shared, &TopicName::parse(&queue).ok()?)
-    });
-    name.is_some_and(|name| name == topic.name)
+        && name_for(shared, queue).is_some_and(|name| name != *topic)
 }
 
 /// Deletes a delay topic if no message waits in it. The caller must know that no message that arrives later is confirmed.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use geminga_base::errors::Refusal;
-use geminga_catalog::{Subscription, Topic, TtlChange};
+use geminga_catalog::{DelayOwner, Subscription, Topic, TtlChange};
 use geminga_core::{BoxedCall, context::SharedContext, lifecycle};
 use geminga_proto::{
     Feature,
@@ -82,20 +82,21 @@ impl QueueAccess {
         }
     }
 
-    /// All delay topics that the cache shows, each with the name of its exchange. That is empty for those of queues.
+    /// All delay topics that the cache shows.
     #[must_use]
-    pub fn delay_topics(&self) -> Vec<(Topic, String)> {
-        let with_exchange = |id: TopicId| {
-            let exchange = delay_topic::cached(&self.core, id)?.delaying_exchange()?.to_owned();
-            Some((self.core.metadata_cache.topic(id)?, exchange))
+    pub fn delay_topics(&self) -> Vec<(Topic, DelayOwner)> {
+        let with_owner = |id: TopicId| {
+            let due = delay_topic::cached(&self.core, id)?;
+            let topic = self.core.metadata_cache.topic(id)?;
+            due.delay_owner(&topic.name).map(|owner| (topic, owner))
         };
-        self.core.metadata_cache.always_on_topics().into_iter().filter_map(with_exchange).collect()
+        self.core.metadata_cache.always_on_topics().into_iter().filter_map(with_owner).collect()
     }
 
-    /// Whether this is the delay topic of a queue that still exists.
+    /// Whether this is the delay topic of the queue that has this name now.
     #[must_use]
-    pub fn delays_for_queue(&self, topic: &Topic) -> bool {
-        delay_topic::has_queue(&self.core, topic)
+    pub fn delays_for_queue(&self, topic: &TopicName, queue: &TopicName) -> bool {
+        delay_topic::name_for(&self.core, queue).as_ref() == Some(topic)
     }
 
     /// Deletes a delay topic if no message waits in it. The caller must know that no message that arrives later is confirmed.

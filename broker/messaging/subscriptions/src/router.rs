@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use geminga_base::errors::Refusal;
+use geminga_catalog::DelayOwner;
 use geminga_connections::listener::Connection;
 use geminga_core::hooks::{CoreExtension, DeadLetterBatch, DeadLetterRoutes, RoutedDeadLetter};
 use geminga_proto::{
@@ -50,9 +51,9 @@ pub(super) async fn route(
     letters: DeadLetterBatch,
     overdue: bool,
 ) -> Result<(), Refusal> {
-    let awaited = letters.subscription.awaited_queue();
-    if awaited
-        .is_some_and(|queue| delay_topic::has_other_queue(&shared.core, &letters.topic, queue))
+    let owner = letters.subscription.delay_owner(&letters.topic);
+    if let Some(DelayOwner::Queue(queue)) = &owner
+        && delay_topic::has_other_queue(&shared.core, &letters.topic, queue)
     {
         return Ok(()); // they have gone with their queue
     }
@@ -60,7 +61,7 @@ pub(super) async fn route(
     let producer = letters.producer.clone();
     let inbox = InboxAddress::of(&letters.topic).map(|_| letters.subscription.name.clone());
     let waits = router.keeps_letters(&letters.subscription);
-    let are_due = letters.subscription.delaying_exchange().is_some_and(|name| !name.is_empty());
+    let are_due = matches!(owner, Some(DelayOwner::Exchange(_)));
     let from = Origin { producer: &producer, waits, inbox: inbox.as_ref(), overdue, are_due };
     let routes = router.route_letters(letters).await?;
     for step in if from.waits { in_order(routes) } else { vec![routes] } {

@@ -61,6 +61,14 @@ async fn limit_rate(cluster: &Cluster, topic: &str, per_second: u64) {
     cluster.client().await.admin().set_policies(request).await.expect("set");
 }
 
+/// Restarts the broker with short rounds of the cleanup. A segment that is loaded anew has its policies at once.
+async fn restart(cluster: &mut Cluster) -> VirtualHost {
+    let stall = Duration::from_millis(100);
+    cluster.kill().await;
+    cluster.start_broker(|settings| settings.broker.limits.subscription_stall = stall).await;
+    connect(cluster.broker()).await
+}
+
 /// The body is the delay.
 async fn publish(host: &VirtualHost, exchange: &str, delay_ms: i32) {
     let message = delayed(message(exchange, "other", &delay_ms.to_string()), delay_ms);
@@ -221,14 +229,10 @@ async fn the_delay_topic_of_a_deleted_exchange_is_deleted_once_it_is_empty() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_the_deletion_of_its_delay_topic_has_overtaken_is_not_confirmed() {
-    let stall = Duration::from_millis(100);
     let mut cluster = Cluster::start().await;
     declare(&connect(cluster.broker()).await, &[]).await;
     limit_rate(&cluster, &delay_topic(&cluster).await, 0).await;
-    // A segment that is loaded anew has the rate at once.
-    cluster.kill().await;
-    cluster.start_broker(|settings| settings.broker.limits.subscription_stall = stall).await;
-    let host = connect(cluster.broker()).await;
+    let host = restart(&mut cluster).await;
     let late = delayed(message("later", "other", "late"), HOUR_MS);
     let confirm = host.publish(&late, true).await.expect("accepted");
     host.delete_exchange("later", false).await.expect("deleted");
@@ -238,27 +242,22 @@ async fn a_message_that_the_deletion_of_its_delay_topic_has_overtaken_is_not_con
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_at_its_rate_holds_up_no_other_and_gets_its_messages_once_and_in_order() {
-    let stall = Duration::from_millis(100);
-    let mut cluster = Cluster::start_with(|config| config.limits.subscription_stall = stall).await;
+    let mut cluster = Cluster::start().await;
     let host = connect(cluster.broker()).await;
     declare(&host, &[]).await;
     host.declare_queue(durable("slow", &[])).await.expect("declared");
     host.bind(binding("later", "slow", "#")).await.expect("bound");
     limit_rate(&cluster, "slow", 0).await;
-    // A segment that is loaded anew has the rate at once.
     drop(host);
-    cluster.kill().await;
-    cluster.start_broker(|settings| settings.broker.limits.subscription_stall = stall).await;
-    let host = connect(cluster.broker()).await;
+    let host = restart(&mut cluster).await;
     for delay_ms in 1..=3 {
         publish(&host, "later", delay_ms).await;
         assert_eq!(bodies(&receive(cluster.broker(), &host, "q", 1).await), [delay_ms.to_string()]);
     }
     drop(host);
-    cluster.kill().await;
-    cluster.start_broker(|settings| settings.broker.limits.subscription_stall = stall).await;
+    let host = restart(&mut cluster).await;
 
-    let (admin, host) = (admin(cluster.broker()).await, connect(cluster.broker()).await);
+    let admin = admin(cluster.broker()).await;
     limit_rate(&cluster, "slow", 1_000).await;
     publish(&host, "later", 4).await;
     assert_eq!(bodies(&receive(cluster.broker(), &host, "slow", 4).await), ["1", "2", "3", "4"]);

@@ -295,7 +295,7 @@ impl DispatcherTask {
             queue: subscription.queue.clone(),
             earlier_ttls: subscription.earlier_ttls.clone(),
             releases_delayed: segment.id().topic.is_scheduled_log()
-                || subscription.delaying_exchange().is_some(),
+                || subscription.is_of_delay_topic(),
             marks: Marks::of(&subscription.queue)?,
             dead_letters: DeadLetters::new(&segment, subscription),
             dispatcher,
