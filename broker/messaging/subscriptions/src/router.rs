@@ -64,7 +64,7 @@ pub(super) async fn route(
     let are_due = matches!(owner, Some(DelayOwner::Exchange(_)));
     let from = Origin { producer: &producer, waits, inbox: inbox.as_ref(), overdue, are_due };
     let routes = router.route_letters(letters).await?;
-    for step in if from.waits { in_order(routes) } else { vec![routes] } {
+    for step in in_order(routes) {
         let stores: Vec<_> = step
             .into_iter()
             .map(|(to, copies)| store(shared, &*router, from, to, copies))
@@ -78,8 +78,8 @@ pub(super) async fn route(
     Ok(())
 }
 
-/// Runs of consecutive letters with the same queues. A letter that waits may get another queue, which would take it for a repeat if it
-/// had a later one.
+/// Runs of consecutive letters with the same queues, of which each is stored before the next. A letter that is routed again may get
+/// another queue, which would take it for a repeat if it had a later one.
 fn in_order(routes: DeadLetterRoutes) -> Vec<DeadLetterRoutes> {
     let mut by_number: BTreeMap<u64, DeadLetterRoutes> = BTreeMap::new();
     for (to, copies) in routes {
@@ -114,7 +114,7 @@ struct Origin<'a> {
     are_due: bool,
 }
 
-/// Due messages keep their queue through a failure that passes, because another one would take them for repeats if it had a later one.
+/// Due messages keep their queue through a failure that passes, and go to its delay topic if it refuses them for its rate or quota.
 async fn store(
     shared: &Arc<Subscriptions>,
     router: &dyn CoreExtension,

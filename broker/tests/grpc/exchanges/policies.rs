@@ -123,6 +123,35 @@ async fn the_messages_of_a_delay_queue_wait_for_the_rate_of_their_target_even_if
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_letter_that_is_routed_again_reaches_a_new_queue_that_later_letters_go_to() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let stopped = Policies { publish_messages_per_s: Some(0), ..Policies::default() };
+    target(&client, &host, "stopped", stopped).await;
+    let exchange = ("x-dead-letter-exchange", FieldValue::text("amq.direct"));
+    let source = durable("source", &[("x-message-ttl", FieldValue::U8(0)), exchange]);
+    for queue in [source, durable("all", &[])] {
+        host.declare_queue(queue).await.expect("declared");
+    }
+    for (exchange, queue, key) in
+        [("amq.topic", "source", "#"), ("amq.direct", "stopped", "0"), ("amq.direct", "all", "1")]
+    {
+        host.bind(binding(exchange, queue, key)).await.expect("bound");
+    }
+    // The letters take turns, so a batch of several has some for each queue.
+    let mut confirms = Vec::new();
+    for (body, key) in numbers(20).iter().zip(["1", "0"].into_iter().cycle()) {
+        let sent = message("amq.topic", key, body);
+        confirms.push(host.publish(&sent, true).await.expect("accepted"));
+    }
+    assert_eq!(futures::future::join_all(confirms).await, [RoutingOutcome::Stored; 20]);
+    until_refused(&cluster, "RATE_LIMITED").await;
+    host.bind(binding("amq.direct", "all", "0")).await.expect("bound");
+    host.unbind(binding("amq.direct", "stopped", "0")).await.expect("unbound");
+    assert_eq!(bodies(&receive(cluster.broker(), &host, "all", 20).await), numbers(20));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_strict_publish_neither_the_schema_nor_the_rate_binds_a_delay_queue() {
     let cluster = Cluster::start().await;
     let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
