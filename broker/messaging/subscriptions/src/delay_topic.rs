@@ -44,8 +44,10 @@ pub(crate) async fn create(
     name: &TopicName,
     attributes: &[u8],
 ) -> Result<TopicId, Refusal> {
-    // An inherited TTL or quota would remove messages that wait.
-    let policies = Some(without_inherited_limits(Policies::default()));
+    // An inherited TTL or quota would remove messages that wait. A default retention would rise with a native client's use, and
+    // a topic that keeps history is not deleted with its subscription.
+    let keeps_nothing = Policies { retention_ms: Some(0), ..Policies::default() };
+    let policies = Some(without_inherited_limits(keeps_nothing));
     let new = NewTopic { policies, trims_settled: true, is_of_queue: true, ..NewTopic::default() };
     let topic = match shared.catalog.find_topic(name).await?.filter(|found| !found.deleting) {
         Some(found) => found,

@@ -6,7 +6,7 @@ use geminga_broker::amqp::{
     AmqpMessage, Binding, ExchangeDeclaration, FieldValue, RoutingOutcome, Table, VirtualHost,
 };
 use geminga_proto::{
-    admin::v1::{DescribeExchangeRequest, SetPoliciesRequest},
+    admin::v1::{DescribeExchangeRequest, DescribeTopicRequest, SetPoliciesRequest},
     v1::{Message, Policies, SendRequest},
 };
 use geminga_runtime::clock::{Clock, ManualClock, SystemClock};
@@ -225,6 +225,23 @@ async fn the_delay_topic_of_a_deleted_exchange_is_deleted_once_it_is_empty() {
     topics.remove(1);
     let left = async || admin.delay_topics(NAMESPACE).await.expect("listed");
     eventually("the one that is empty and unused is gone", async || left().await == topics).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delay_topic_that_a_native_client_has_used_is_deleted_too() {
+    let stall = Duration::from_millis(100);
+    let cluster = Cluster::start_with(|config| config.limits.subscription_stall = stall).await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    declare(&host, &[]).await;
+    let name = format!("{NAMESPACE}/{}", delay_topic(&cluster).await);
+    let messages = vec![Message::default()];
+    let request = SendRequest { topic: name.clone(), messages, ..SendRequest::default() };
+    crate::messages::send(&client, request).await.expect("stored");
+    host.delete_exchange("later", false).await.expect("deleted");
+    eventually("the topic is gone", async || {
+        client.admin().describe_topic(DescribeTopicRequest { name: name.clone() }).await.is_err()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
