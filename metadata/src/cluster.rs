@@ -213,6 +213,7 @@ pub async fn ensure_cluster(
         format: FORMAT,
         created_at_ms: now.0,
         auto_create_topics: true,
+        has_one_host_name: true,
         ..Default::default()
     };
     let txn = cluster

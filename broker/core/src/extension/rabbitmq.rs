@@ -38,6 +38,22 @@ impl CoreAccess {
         shared.feature_level.check(level, message, shared.catalog.store()).await
     }
 
+    /// Whether all spellings of a namespace's name are one virtual host, as they were before feature level 18. False if it is missing.
+    ///
+    /// # Errors
+    /// An error of the metadata store.
+    #[boxed]
+    pub async fn shares_spellings(&self, namespace: &NamespaceName) -> Result<bool, Refusal> {
+        match self.0.shared.catalog.namespace(namespace).await {
+            Err(refusal)
+                if matches!(refusal.reason, Reason::TenantNotFound | Reason::NamespaceNotFound) =>
+            {
+                Ok(false)
+            }
+            found => found.map(|found| !found.has_one_host_name),
+        }
+    }
+
     /// Resolves when a namespace is deleted, even if it is created again. Cancel-safe.
     #[boxed]
     pub async fn until_deleted(&self, namespace: &NamespaceName) {

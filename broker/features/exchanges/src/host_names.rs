@@ -2,7 +2,8 @@
 //!
 //! A name has up to two candidates. Its *plain* namespace is the one that it spells: `prod`, `/prod` and `public/prod` all spell
 //! `public/prod`. Its *escaped* namespace is in the default tenant, and no other name has it. A virtual host is created in the plain
-//! one if that is free, and a spelling that nobody has created as a virtual host still leads there.
+//! one if that is free, and a spelling that nobody has created as a virtual host still leads there. A namespace from before
+//! feature level 18 is free for all its spellings, as it was then.
 
 use std::fmt::Write;
 

@@ -1,8 +1,9 @@
 //! Tenants and namespaces.
 
 use geminga_base::errors::Refusal;
-use geminga_metadata::{Compare, Key, Op, Txn, keys, keys::ParsedKey};
+use geminga_metadata::{Cluster, Compare, Key, Op, Txn, keys, keys::ParsedKey};
 use geminga_proto::{
+    Feature,
     names::{NamespaceName, TenantName},
     reason::Reason,
     storage::v1::{NamespaceValue, TenantValue},
@@ -31,6 +32,8 @@ pub struct Namespace {
     pub auto_create_topics: bool,
     /// Set at the namespace itself.
     pub policies: Option<Policies>,
+    /// As a virtual host it shares nothing with another spelling that is created. False for one from before feature level 18.
+    pub has_one_host_name: bool,
 }
 
 impl Catalog {
@@ -139,6 +142,7 @@ impl Catalog {
                 format: FORMAT,
                 created_at_ms: self.clock.now().0,
                 auto_create_topics: auto_create_topics.unwrap_or(false),
+                has_one_host_name: self.has_reached(Feature::RabbitmqAccess).await?,
                 ..Default::default()
             };
             let (_, txn) = self.next_id(TENANTS).await?;
@@ -164,6 +168,18 @@ impl Catalog {
             }
         }
         Err(contended("the list of namespaces"))
+    }
+
+    /// Whether the cluster has the level of this feature by now.
+    async fn has_reached(&self, feature: Feature) -> Result<bool, Refusal> {
+        let level = feature.level();
+        if self.cluster.feature_level >= level {
+            return Ok(true);
+        }
+        let key = keys::cluster();
+        let (_, found) = self.read(self.store.get(&key)).await?;
+        let now = found.and_then(|found| Cluster::decode(&found.value).ok());
+        Ok(now.is_some_and(|now| now.feature_level >= level))
     }
 
     /// Reads a namespace.
@@ -268,6 +284,7 @@ impl Namespace {
             created_at_ms: value.created_at_ms,
             auto_create_topics: value.auto_create_topics,
             policies: value.policies.map(crate::retention::from_stored),
+            has_one_host_name: value.has_one_host_name,
         }
     }
 }

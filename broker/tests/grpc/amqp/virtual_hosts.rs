@@ -1,12 +1,15 @@
 //! The names of virtual hosts, and their deletion. `tests/amqp/test_access.py` compares them with RabbitMQ's.
 
-use geminga_proto::{admin::v1::CreateNamespaceRequest, names::NamespaceName};
+use geminga_proto::{
+    admin::v1::{CreateNamespaceRequest, DescribeClusterRequest},
+    names::NamespaceName,
+};
 use serde_json::json;
 
 use super::{management::run, *};
 use crate::{
     access::{ADMIN_TOKEN, on},
-    newer::kill_and_hold_level,
+    newer::{kill_and_hold_level, remove_older_broker},
 };
 
 pub(super) fn with_management(config: &mut BrokerConfig) {
@@ -58,6 +61,37 @@ async fn a_namespace_that_an_earlier_import_left_without_a_name_takes_the_first(
     run(cluster, &[], &[(204, "PUT vhosts/%2Fprod", ""), (201, "PUT vhosts/prod", "")]).await;
     assert_eq!(has_queue(cluster, "/prod").await, Ok(true));
     assert_eq!(has_queue(cluster, "prod").await, Ok(false));
+}
+
+#[tokio::test]
+async fn a_namespace_from_before_the_upgrade_keeps_all_its_spellings_and_a_later_one_has_one() {
+    let mut cluster = Cluster::start_with(with_management).await;
+    kill_and_hold_level(&mut cluster, 17).await;
+    cluster.start_broker(|settings| with_management(&mut settings.broker)).await;
+    let cluster = &cluster;
+    run(cluster, &[], &[(201, "PUT vhosts/%2Fold", ""), (204, "PUT vhosts/old", "")]).await;
+    Wire::connect(cluster.broker(), at("old")).await.expect("open").ok(1, &queue("q")).await;
+    remove_older_broker(cluster).await;
+    eventually("the level rises", async || {
+        let mut admin = cluster.client().await.admin();
+        let status = admin.describe_cluster(DescribeClusterRequest {}).await.expect("status");
+        status.into_inner().feature_level >= 18
+    })
+    .await;
+
+    let steps = [
+        (204, "PUT vhosts/%2Fold", ""),
+        (204, "PUT vhosts/old", ""),
+        (201, "PUT vhosts/%2Fnew", ""),
+        (201, "PUT vhosts/new", ""),
+        (200, "GET vhosts/old", ""),
+    ];
+    assert_eq!(run(cluster, &[], &steps).await["shares_spellings"], true);
+    assert!(run(cluster, &[], &[(200, "GET vhosts/new", "")]).await["shares_spellings"].is_null());
+    Wire::connect(cluster.broker(), at("new")).await.expect("open").ok(1, &queue("q")).await;
+    for (host, has_it) in [("old", true), ("/old", true), ("new", true), ("/new", false)] {
+        assert_eq!(has_queue(cluster, host).await, Ok(has_it), "{host}");
+    }
 }
 
 #[tokio::test]

@@ -52,6 +52,16 @@ impl<'a> HostNames<'a> {
 }
 
 impl HostNames<'_> {
+    /// Whether `name` spells a namespace whose spellings are all one virtual host.
+    pub(super) async fn is_shared(
+        &self,
+        name: &str,
+        namespace: &NamespaceName,
+    ) -> Result<bool, Refusal> {
+        Ok(host_names::plain(name, &self.default).as_ref() == Some(namespace)
+            && self.shared.core.shares_spellings(namespace).await?)
+    }
+
     async fn stored(&self, namespace: &NamespaceName) -> Result<AmqpHost, Refusal> {
         if !self.shared.services.queues.allows_policies() {
             return Ok(AmqpHost::default());
@@ -91,7 +101,7 @@ impl HostNames<'_> {
         Ok(if is_separate { escaped } else { plain })
     }
 
-    /// The namespace that is this name's alone, or will be once it is created and named.
+    /// The namespace that is this name's alone, or will be once it is created and named; or the one that it shares.
     #[boxed]
     async fn own(&self, name: &str, reserved: &[String]) -> Result<NamespaceName, Refusal> {
         let (found, escaped) =
@@ -101,12 +111,11 @@ impl HostNames<'_> {
         }
         if found != escaped && !reserved.contains(&found.to_string()) {
             let is_free = match self.missing(&found).await? {
-                None => host_names::is_own(
-                    name,
-                    &found,
-                    &self.stored(&found).await?.name,
-                    &self.default,
-                ),
+                None => {
+                    let stored = self.stored(&found).await?.name;
+                    host_names::is_own(name, &found, &stored, &self.default)
+                        || self.is_shared(name, &found).await?
+                }
                 Some(Reason::TenantNotFound) if found.tenant() != self.default.tenant() => false,
                 Some(_) => found != self.default && !name.contains('~'),
             };
@@ -147,6 +156,14 @@ impl ExchangesAdmin {
             let stored: AmqpHost = self.list_in(&full, host).await?;
             let name = host_names::listed(namespace, &stored.name, &names.default);
             Ok(if names.resolve(&name).await? == *namespace { name } else { full })
+        })
+    }
+
+    /// Whether all spellings of a namespace's name are one virtual host. The caller must be allowed to list it.
+    pub fn shares_spellings<'a>(&'a self, namespace: &'a NamespaceName) -> BoxedCall<'a, bool> {
+        Box::pin(async move {
+            self.list_in(&namespace.to_string(), |_: &Topology| Ok(())).await?;
+            self.shared.core.shares_spellings(namespace).await
         })
     }
 

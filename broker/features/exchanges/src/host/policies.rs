@@ -149,11 +149,15 @@ impl ExchangesAdmin {
                 )));
             }
             let (names, namespace) = (self.names(), host.namespace());
+            let is_shared = names.is_shared(&settings.name, namespace).await?;
             let changed = |topology: &Topology| -> Result<AmqpHost, Refusal> {
                 let old = topology.host.clone().unwrap_or_default();
                 let pb::VirtualHostSettings { default_queue_type, name, description, tags } =
                     settings.clone();
-                let name = names.name_after(&name, namespace, &old.name)?;
+                let name = match names.name_after(&name, namespace, &old.name) {
+                    Err(_) if is_shared => old.name.clone(),
+                    name => name?,
+                };
                 Ok(AmqpHost { default_queue_type, name, description, tags, ..old })
             };
             let name = self.shared.counted(host.read(changed).await)?.name;

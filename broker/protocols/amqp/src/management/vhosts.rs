@@ -114,13 +114,14 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
         ("GET", ["vhosts"]) => {
             let mut listing = Listing::new(api)?;
             for host in Vhost::select(api, None).await? {
-                listing.add(show(api, &host, &host.settings(api).await?)).await?;
+                let shown = show(api, &host).await?;
+                listing.add(shown).await?;
             }
             listing.answer()
         }
         ("GET", ["vhosts", name]) => {
             let host = Vhost::open(api, name).await?;
-            found(show(api, &host, &host.settings(api).await?))
+            found(show(api, &host).await?)
         }
         ("PUT", ["vhosts", name]) if !name.is_empty() => put(api, name).await,
         ("DELETE", ["vhosts", name]) => delete(api, &Vhost::open(api, name).await?).await,
@@ -128,7 +129,10 @@ pub(super) async fn serve(api: &ApiRequest<'_>, path: &[&str]) -> Answer {
     }
 }
 
-fn show(api: &ApiRequest<'_>, host: &Vhost, settings: &pb::VirtualHostSettings) -> Value {
+#[boxed]
+async fn show(api: &ApiRequest<'_>, host: &Vhost) -> Result<Value, Refusal> {
+    let settings = host.settings(api).await?;
+    let shares_spellings = api.admin.shares_spellings(&host.namespace).await?;
     let metadata = json!({
         "description": settings.description,
         "tags": settings.tags,
@@ -138,10 +142,13 @@ fn show(api: &ApiRequest<'_>, host: &Vhost, settings: &pb::VirtualHostSettings) 
     shown["name"] = json!(host.name);
     shown["tracing"] = json!(false);
     shown["metadata"] = metadata;
+    if shares_spellings {
+        shown["shares_spellings"] = json!(true);
+    }
     // Every registered broker serves every virtual host.
     let brokers = api.amqp.core.brokers(AMQP).list().into_iter();
     shown["cluster_state"] = brokers.map(|broker| (broker.id, "running")).collect();
-    shown
+    Ok(shown)
 }
 
 async fn put(api: &ApiRequest<'_>, name: &str) -> Answer {
