@@ -53,8 +53,8 @@ pub use geminga_base::{
     traffic::TrafficMeter,
 };
 pub use geminga_catalog::{
-    AutoCreation, DELAYED_DELIVERY, DelayOwner, LOG_RETENTION_MS, NewTopic, ScopeChange,
-    ScopeSettings, SegmentCoverage, State, Subscription, Topic, default_retention_ms, inheriting,
+    AutoCreation, DelayOwner, LOG_RETENTION_MS, NewTopic, ScopeChange, ScopeSettings,
+    SegmentCoverage, State, Subscription, Topic, default_retention_ms, inheriting,
 };
 pub use geminga_connections::{
     limits::{

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use geminga_base::errors::Refusal;
-use geminga_catalog::{AutoCreation, PolicyScope, Subscription, Topic};
+use geminga_catalog::{AnnotatedPolicies, AutoCreation, PolicyScope, Subscription, Topic};
 use geminga_proto::{
     ids::TopicId,
     names::{NamespaceName, TopicName},
@@ -76,12 +76,12 @@ impl CoreHandle {
         self.shared.policies.group_configs(namespace, group)
     }
 
-    /// The annotation that has one of Pulsar's policies for a topic, or else its namespace's, from the caches.
+    /// Pulsar's policies in the annotations of a topic and its namespace, from the caches.
     #[must_use]
-    pub fn pulsar_policy_unchecked(&self, topic: &TopicName, name: &str) -> Option<String> {
-        let found = self.cached_topic_unchecked(topic);
-        let own = found.and_then(|found| found.kafka.annotations.get(name).cloned());
-        own.or_else(|| self.shared.policies.pulsar_policy(topic.namespace(), name))
+    pub fn pulsar_policies_unchecked(&self, topic: &TopicName) -> AnnotatedPolicies {
+        let own = self.cached_topic_unchecked(topic).and_then(|found| found.pulsar_policies);
+        let above = self.shared.policies.pulsar_policies(topic.namespace());
+        own.as_deref().copied().unwrap_or_default().or(above.unwrap_or_default())
     }
 
     /// Whether this broker can offload ledgers.

@@ -73,7 +73,7 @@ pub use self::{
         TOPICS_PER_READ, TRANSACTION_TIMEOUT_MS_MAX, TRANSACTIONS_MAX, inheriting,
     },
     policy_cache::{PolicyCache, PolicyRevisions},
-    pulsar_policies::{DELAYED_DELIVERY, PulsarPolicies},
+    pulsar_policies::{AnnotatedPolicies, DelayPolicy, PulsarPolicies},
     records::CatalogRecord,
     retention::{LOG_RETENTION_MS, default_retention_ms, has_storage_policy},
     scope_settings::{AutoCreation, ScopeChange, ScopeSettings},

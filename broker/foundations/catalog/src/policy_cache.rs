@@ -6,7 +6,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -23,10 +23,10 @@ use geminga_runtime::{boxed, counts::GlobalRwLock, tasks::Tasks, watch};
 use tokio::time::timeout;
 
 use crate::{
-    Catalog, CatalogRecord, ConfiguredPolicies, MetadataCache, MirrorPairings, PolicyScope,
+    AnnotatedPolicies, Catalog, CatalogRecord, ConfiguredPolicies, MetadataCache, MirrorPairings,
+    PolicyScope,
     mirrored::inherited,
     policies::{decode, laid_over, own_of},
-    pulsar_policies::inherited_from,
 };
 
 /// The longest time that a change waits for its watch.
@@ -46,8 +46,7 @@ struct Level {
     kafka_acls: Option<Arc<[KafkaAcl]>>,
     kafka_quotas: Option<Arc<[KafkaQuota]>>,
     group_configs: BTreeMap<String, BTreeMap<String, String>>,
-    /// By the name that the annotation has on a topic.
-    pulsar_policies: BTreeMap<&'static str, String>,
+    pulsar_policies: Option<Box<AnnotatedPolicies>>,
     inherited: Option<Box<InheritedPolicies>>,
     /// Of a namespace.
     created_at_ms: u64,
@@ -65,7 +64,8 @@ pub struct PolicyCache {
     /// Rises after every change of a level.
     pub version: watch::Sender<u64>,
     levels: Arc<GlobalRwLock<BTreeMap<Key, Level>>>,
-    has_quotas: Arc<AtomicBool>,
+    /// The number of levels that have Kafka quotas. It changes under the lock of `levels`.
+    with_quotas: Arc<AtomicUsize>,
 }
 
 impl CachedAcls for PolicyCache {
@@ -76,7 +76,7 @@ impl CachedAcls for PolicyCache {
 
 impl Default for PolicyCache {
     fn default() -> Self {
-        Self { version: watch::Sender::new(0), levels: Arc::default(), has_quotas: Arc::default() }
+        Self { version: watch::Sender::new(0), levels: Arc::default(), with_quotas: Arc::default() }
     }
 }
 
@@ -99,7 +99,7 @@ impl PolicyCache {
         });
         follow("namespace watch", keys::namespaces(), |item| {
             let value = NamespaceValue::decode_value(item).ok()?;
-            let pulsar_policies = inherited_from(&value);
+            let pulsar_policies = AnnotatedPolicies::of_namespace(&value).if_set();
             let groups = value.group_configs.into_iter();
             let groups = groups.map(|(id, stored)| (id, stored.configs.into_iter().collect()));
             Some(Level {
@@ -200,7 +200,7 @@ impl PolicyCache {
 
     /// False while no namespace has a quota. It takes no lock, since every Produce and Fetch asks.
     pub fn may_have_kafka_quotas(&self) -> bool {
-        self.has_quotas.load(Ordering::Relaxed)
+        self.with_quotas.load(Ordering::Relaxed) > 0
     }
 
     /// None if the namespace has no quota, as last seen.
@@ -219,9 +219,9 @@ impl PolicyCache {
         Some(groups.get(group).cloned().unwrap_or_default())
     }
 
-    /// The text that a namespace's topics inherit for this annotation, as last seen.
-    pub fn pulsar_policy(&self, namespace: &NamespaceName, name: &str) -> Option<String> {
-        self.levels.read().get(&keys::namespace(namespace))?.pulsar_policies.get(name).cloned()
+    /// Pulsar's policies in a namespace's annotations, as last seen.
+    pub fn pulsar_policies(&self, namespace: &NamespaceName) -> Option<AnnotatedPolicies> {
+        self.levels.read().get(&keys::namespace(namespace))?.pulsar_policies.as_deref().copied()
     }
 
     /// The namespaces that have such an ACL entry, as last seen.
@@ -282,28 +282,33 @@ impl PolicyCache {
             let level = decode(item).unwrap_or_default();
             Level { revision: Some(item.mod_revision), ..level }
         };
+        let quotas = |level: &Level| usize::from(level.kafka_quotas.is_some());
         let mut levels = self.levels.write();
+        let mut with_quotas = self.with_quotas.load(Ordering::Relaxed);
         match seen {
             RangeUpdate::All(all, _) => {
                 levels.retain(|key, _| !key.0.starts_with(&prefix.0));
                 levels.extend(all.iter().map(|item| (item.key.clone(), level(item))));
+                with_quotas = levels.values().map(quotas).sum();
             }
             RangeUpdate::Changes(changes) => {
                 for change in changes {
-                    match change {
-                        Change::Put(item) => levels.insert(item.key.clone(), level(item)),
+                    let before = match change {
+                        Change::Put(item) => {
+                            let new = level(item);
+                            with_quotas += quotas(&new);
+                            levels.insert(item.key.clone(), new)
+                        }
                         Change::Deleted { key, .. } => levels.remove(key),
                     };
+                    with_quotas -= before.as_ref().map_or(0, quotas);
                 }
             }
         }
         if *prefix == keys::cluster_policies() {
             levels.entry(prefix.clone()).or_insert_with(|| Level::of(Policies::default()));
         }
-        if *prefix == keys::namespaces() {
-            let has_quotas = levels.values().any(|level| level.kafka_quotas.is_some());
-            self.has_quotas.store(has_quotas, Ordering::Relaxed);
-        }
+        self.with_quotas.store(with_quotas, Ordering::Relaxed);
         drop(levels);
         self.version.send_modify(|version| *version += 1);
     }
@@ -332,6 +337,7 @@ mod tests {
             Some(Level { kafka_quotas, ..Level::default() })
         };
         let without: Decode = |_| Some(Level::default());
+        assert!(may_have_after("acme/a", with));
         assert!(may_have_after("acme/a", with));
         assert!(may_have_after("acme/b", without));
         assert!(!may_have_after("acme/a", without));

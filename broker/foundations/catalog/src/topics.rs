@@ -23,8 +23,8 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use crate::{
-    Catalog, CatalogRecord, ListingPage, PageRequest, TOPICS, TRIES_MAX, contended, promoted, put,
-    put_if_unchanged, records::FORMAT, retention, subscriptions::name_in,
+    AnnotatedPolicies, Catalog, CatalogRecord, ListingPage, PageRequest, TOPICS, TRIES_MAX,
+    contended, promoted, put, put_if_unchanged, records::FORMAT, retention, subscriptions::name_in,
 };
 
 /// Keys of segments or subscriptions that one transaction writes or deletes.
@@ -41,6 +41,8 @@ pub struct Topic {
     pub partitioner: Partitioner,
     /// Attributes set by Kafka admin clients.
     pub kafka: Arc<KafkaTopic>,
+    /// Those in its own annotations, as they were read.
+    pub pulsar_policies: Option<Box<AnnotatedPolicies>>,
     /// The retention while no level sets one. None: for ever, or always 0 with `trims_settled`.
     pub default_retention_ms: Option<u64>,
     /// It was created with a default retention of 0.
@@ -141,6 +143,7 @@ impl Topic {
             segments: equal_segments(segments),
             partitioner: Partitioner::Unspecified,
             kafka: Arc::default(),
+            pulsar_policies: None,
             default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,
@@ -332,6 +335,7 @@ impl Topic {
             partitioner: Partitioner::try_from(value.partitioner)
                 .map_err(|_| newer(format!("topic {id} has another partitioner")))?,
             kafka: Arc::new(value.kafka.clone().unwrap_or_default()),
+            pulsar_policies: AnnotatedPolicies::of_topic(&value).if_set(),
             default_retention_ms: value.default_retention_ms,
             trims_settled: value.trims_settled,
             is_of_queue: value.is_of_queue,
@@ -394,6 +398,7 @@ impl Catalog {
                 segments: equal_segments(new.segments),
                 partitioner: new.partitioner,
                 kafka: Arc::new(new.kafka.clone()),
+                pulsar_policies: None,
                 default_retention_ms: new.default_retention_ms,
                 trims_settled: new.trims_settled,
                 is_of_queue: new.is_of_queue,

@@ -467,6 +467,7 @@ mod tests {
             policies: None,
             partitioner: Default::default(),
             kafka: Arc::default(),
+            pulsar_policies: None,
             default_retention_ms: None,
             trims_settled: false,
             is_of_queue: false,

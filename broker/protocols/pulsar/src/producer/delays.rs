@@ -1,9 +1,8 @@
 //! Applies a topic's delayed-delivery policy to a send.
 
-use geminga_core::{CoreHandle, DELAYED_DELIVERY};
+use geminga_core::CoreHandle;
 use geminga_proto::{names::TopicName, v1::Batch};
 use geminga_records::pulsar::Frame;
-use serde_json::Value;
 
 use crate::{codec::pb::ServerError, failure::Failure};
 
@@ -16,13 +15,10 @@ pub(super) fn apply(
     let Some(index) = batch.index.as_mut().filter(|index| !index.deliver_at_ms.is_empty()) else {
         return Ok(());
     };
-    let text = core.pulsar_policy_unchecked(topic, DELAYED_DELIVERY[1]);
-    let Some(policy) = text.and_then(|text| serde_json::from_str::<Value>(&text).ok()) else {
-        return Ok(());
-    };
-    if policy["active"] == false {
+    let Some(policy) = core.pulsar_policies_unchecked(topic).delays else { return Ok(()) };
+    if !policy.is_active {
         index.deliver_at_ms.clear();
-    } else if let Some(most_ms @ 1..) = policy["maxDeliveryDelayInMillis"].as_u64()
+    } else if let Ok(most_ms @ 1..) = u64::try_from(policy.delay_ms_max)
         && let Ok(sent) = Frame::of(&batch.payload).map(Frame::metadata)
         && sent.deliver_at_ms.saturating_sub(sent.publish_time_ms) > most_ms
     {

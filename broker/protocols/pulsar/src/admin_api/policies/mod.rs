@@ -113,9 +113,10 @@ fn read(asked: &Asked<'_>, level: Level<'_>, row: &Row, now: &InForce) -> Option
     if let (Level::Topic(topic), Effect::Annotated(_)) = (level, row.effect)
         && applied
         && row.as_sent(now).is_none()
-        && let Some(text) = asked.core.pulsar_policy_unchecked(topic, &row.annotation(now))
+        && let Some(inherited) =
+            asked.core.pulsar_policies_unchecked(topic).shown(&row.annotation(now))
     {
-        return serde_json::from_str(&text).ok();
+        return Some(inherited);
     }
     row.answer(now, applied)
 }
