@@ -77,6 +77,33 @@ def test_consumers_get_no_more_than_the_limit_until_they_acknowledge(secured: Se
         assert sorted(int(message.data()) for message in held) == list(range(10))
 
 
+@pytest.mark.parametrize("kind", ["Shared", "KeyShared"])
+@pytest.mark.parametrize("policy", ["PerConsumer", "PerSubscription"])
+def test_a_message_with_more_chunks_than_the_limit_arrives(secured: Secured, policy: str, kind: str) -> None:
+    n = secured.namespace(f"chunks-{policy}-{kind}")
+    secured.change("POST", f"namespaces/{n}/maxUnackedMessages{policy}", 1)
+    with connected(secured) as client:
+        consumer = client.subscribe(f"{n}/t", "s", getattr(pulsar.ConsumerType, kind))
+        large = bytes(12 << 20)
+        client.create_producer(f"{n}/t", chunking_enabled=True).send(large)
+        assert len(consumer.receive(WAIT_MS).data()) == len(large)
+
+
+def test_a_reset_into_a_batch_begins_at_its_message(secured: Secured) -> None:
+    topic = f"{secured.namespace('reset-into-batch')}/t"
+    with connected(secured) as client:
+        with closing(client.subscribe(topic, "s")) as consumer:
+            producer = client.create_producer(topic, batching_enabled=True, batching_max_publish_delay_ms=WAIT_MS)
+            for number in range(4):
+                producer.send_async(b"%d" % number, lambda _result, _id: None)
+            producer.flush()
+            first = consumer.receive(WAIT_MS).message_id()
+        third = {"ledgerId": first.ledger_id(), "entryId": first.entry_id(), "batchIndex": 2}
+        secured.change("POST", f"persistent/{topic}/subscription/s/resetcursor", third)
+        consumer = client.subscribe(topic, "s")
+        assert [consumer.receive(WAIT_MS).data() for _ in range(2)] == [b"2", b"3"]
+
+
 def test_a_reader_finds_its_messages_after_a_restart_without_a_retention(tmp_path: Path) -> None:
     with standalone_until_restart(tmp_path) as server, closing(pulsar.Client(f"pulsar://{server.pulsar}")) as client:
         geminga("--server", server.url, "topic", "create", "native", "--segments", 1, "--retention", 0)

@@ -192,6 +192,7 @@ pub async fn create_topic_unlimited(
         new.kafka.set_key_placement(KeyPlacement::Open);
     }
     new.kafka.strict_publish = context.feature_level.get() >= Feature::StrictPublish.level();
+    new.kafka.exact_seeks = context.feature_level.get() >= Feature::PulsarSettings.level();
     if new.partitioner == Partitioner::Kafka {
         context.require(Feature::Kafka).await?;
     }

@@ -21,6 +21,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
             }
             self.tracker.reading.set_missing(None);
             self.chunks.unblock();
+            self.allow_for_begun_chunks();
             if self.rate.held_by_rate(&self.tracker)
                 || (self.tracker.terms.has_rules() && self.waits_for_rules())
             {

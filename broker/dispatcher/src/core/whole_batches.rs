@@ -39,9 +39,23 @@ impl<B: DispatchBatch> Dispatcher<B> {
     /// batch that reaches a limit may exceed it.
     pub fn limit_whole_batches(&mut self, per_consumer_max: u64, all_max: u64) {
         if self.tracker.terms.limit_whole_batches((per_consumer_max, all_max)) {
-            for id in self.tracker.members.ids() {
-                self.tracker.reindex_consumer(id);
+            self.follow_limits();
+        }
+    }
+
+    /// Leaves the chunks of incomplete messages out of these limits. Their consumers would otherwise wait for the rest for ever.
+    pub(super) fn allow_for_begun_chunks(&mut self) {
+        if self.tracker.terms.limits_whole_batches() {
+            let chunks = self.chunks.count_begun(&self.tracker.offsets);
+            if self.tracker.terms.set_begun_chunks(chunks) {
+                self.follow_limits();
             }
+        }
+    }
+
+    fn follow_limits(&mut self) {
+        for id in self.tracker.members.ids() {
+            self.tracker.reindex_consumer(id);
         }
     }
 

@@ -91,6 +91,7 @@ pub fn subscription(topic: TopicId) -> Option<Subscription> {
         }),
         queue,
         earlier_ttls: crate::EarlierTtls::default(),
+        batch_resets: Box::default(),
         attributes: Bytes::new(),
         coverage: crate::SegmentCoverage::default(),
         letters_by: Vec::new(),

@@ -20,7 +20,7 @@ const ANNOTATION_BYTES_MAX: usize = 128 << 10;
 /// Every broker keeps those of all topics in memory.
 const TOPIC_ANNOTATION_BYTES_MAX: usize = 16 << 10;
 
-/// Only a namespace has more than annotations.
+/// A tenant has only annotations.
 #[derive(Debug, Default)]
 pub struct ScopeSettings {
     /// Texts that admin tools read back. Only some of Pulsar's policies have an effect (`pulsar_policies.rs`).
@@ -28,6 +28,8 @@ pub struct ScopeSettings {
     pub auto_creation: AutoCreation,
     /// The `expires_ms` of the durable subscriptions that Pulsar's clients and tools create.
     pub subscription_expires_ms: u64,
+    /// Of a topic: Pulsar's seeks go by the publish time that consumers see, and into batches.
+    pub exact_seeks: bool,
 }
 
 /// The creation of topics on their first use.
@@ -45,6 +47,7 @@ pub struct ScopeChange {
     pub annotations: Vec<(String, Option<String>)>,
     pub auto_creation: Option<AutoCreation>,
     pub subscription_expires_ms: Option<u64>,
+    pub exact_seeks: Option<bool>,
 }
 
 impl ScopeChange {
@@ -102,9 +105,14 @@ impl Catalog {
                         partitions: value.auto_create_partitions,
                     },
                     subscription_expires_ms: value.subscription_expires_ms,
+                    exact_seeks: false,
                 });
             }
-            PolicyScope::Topic(name) => self.topic(name).await?.kafka.annotations.clone(),
+            PolicyScope::Topic(name) => {
+                let own = self.topic(name).await?.kafka;
+                let (annotations, exact_seeks) = (own.annotations.clone(), own.exact_seeks);
+                return Ok(ScopeSettings { annotations, exact_seeks, ..ScopeSettings::default() });
+            }
         };
         Ok(ScopeSettings { annotations, ..ScopeSettings::default() })
     }
@@ -141,7 +149,9 @@ impl Catalog {
                 }
                 PolicyScope::Topic(name) => {
                     let edit = |topic: &mut Topic| -> Result<(), Refusal> {
-                        let all = &mut Arc::make_mut(&mut topic.kafka).annotations;
+                        let own = Arc::make_mut(&mut topic.kafka);
+                        own.exact_seeks = change.exact_seeks.unwrap_or(own.exact_seeks);
+                        let all = &mut own.annotations;
                         *all = change.annotate(std::mem::take(all), TOPIC_ANNOTATION_BYTES_MAX)?;
                         Ok(())
                     };

@@ -33,6 +33,8 @@ pub struct Subscription {
     pub queue: QueueSettings,
     /// The TTLs that older messages have in place of the queue's.
     pub earlier_ttls: EarlierTtls,
+    /// See `batch_resets.rs`.
+    pub batch_resets: Box<[subscription_value::BatchReset]>,
     /// Set and read by the protocol that created it.
     pub attributes: Bytes,
     /// The caller that set its dead-letter topic: a principal, then its groups.
@@ -261,6 +263,7 @@ impl Subscription {
             },
             queue: value.queue.unwrap_or_default(),
             earlier_ttls: EarlierTtls(value.earlier_ttls),
+            batch_resets: value.batch_resets.into(),
             attributes: value.attributes,
             // Subscriptions of versions without settings are exclusive.
             settings: settings::with_defaults(&value.settings.unwrap_or_default()),
@@ -341,7 +344,7 @@ impl Subscription {
     }
 
     /// The transaction that stores it, unless its key has changed since it was read.
-    fn write_back(&self) -> Txn {
+    pub(super) fn write_back(&self) -> Txn {
         put_if_unchanged(keys::subscription(self.topic, &self.name), self.revision, &self.value())
     }
 
@@ -371,6 +374,7 @@ impl Subscription {
             attributes: self.attributes.clone(),
             queue: queue_settings::if_set(&self.queue),
             earlier_ttls: self.earlier_ttls.0.clone(),
+            batch_resets: self.batch_resets.to_vec(),
             coverage,
             cursor_generations,
         }
@@ -473,6 +477,7 @@ impl Catalog {
                 },
                 queue: queue.clone().unwrap_or_default(),
                 earlier_ttls: EarlierTtls::default(),
+                batch_resets: Box::default(),
                 attributes: attributes.clone(),
                 letters_by: letters_by.to_vec(),
                 group_seen_at_ms: of_group.then(|| self.now_ms().max(1)),

@@ -26,9 +26,23 @@ impl ManagedLedger {
         from: Offset,
         compacted: bool,
     ) -> Result<Option<(Offset, StoredBatch)>, CompactedReadError> {
+        self.first_message_where(from, compacted, |batch| batch.is_for(None)).await
+    }
+
+    /// As [`Self::first_message`], in the first batch that `is_wanted` accepts, which may be addressed to a subscription. Reads every
+    /// batch before that one.
+    ///
+    /// # Errors
+    /// [`CompactedReadError`].
+    pub async fn first_message_where(
+        &self,
+        from: Offset,
+        compacted: bool,
+        is_wanted: impl Fn(&StoredBatch) -> bool + Sync,
+    ) -> Result<Option<(Offset, StoredBatch)>, CompactedReadError> {
         let first = |batch: &StoredBatch| {
             let run = batch.kept().into_iter().find(|(_, last)| *last >= from);
-            run.map(|(first, _)| first.max(from))
+            run.map(|(first, _)| first.max(from)).filter(|_| is_wanted(batch))
         };
         self.find_message(from, self.stable_offset(), compacted, first).await
     }
@@ -45,7 +59,7 @@ impl ManagedLedger {
     ) -> Result<Option<(Offset, StoredBatch)>, CompactedReadError> {
         let last = |batch: &StoredBatch| {
             let is_complete = batch.chunk().is_none_or(|chunk| chunk.is_last());
-            batch.kept().last().filter(|_| is_complete).map(|(_, last)| *last)
+            batch.kept().last().filter(|_| is_complete && batch.is_for(None)).map(|(_, last)| *last)
         };
         let first = self.first_offset_with_view();
         // No message lies at or above `high`, and `found` is the last one below `low`.
@@ -72,7 +86,7 @@ impl ManagedLedger {
         let mut bytes_max = 1;
         while from < end {
             let read = self.read_skipping_gaps(from, compacted, bytes_max).await?;
-            for batch in read.batches.into_iter().filter(|batch| batch.is_for(None)) {
+            for batch in read.batches.into_iter().filter(|batch| !batch.is_stand_in()) {
                 if let Some(offset) = pick(&batch) {
                     return Ok(Some((offset, batch)));
                 }

@@ -10,7 +10,10 @@ use geminga_managed_ledger::StoredBatch;
 use geminga_ownership::Segment;
 use geminga_proto::{
     ids::Offset,
-    v1::{Locate, Located, PeekRequest, PeekResponse, ReadFrom},
+    v1::{
+        Locate, Located, PayloadFormat, PeekRequest, PeekResponse, ReadFrom,
+        read_from::From as Place,
+    },
 };
 use geminga_records::pulsar;
 use tokio::{
@@ -32,6 +35,8 @@ const PEEK_MESSAGES_MAX: u64 = 1_000;
 const PEEK_BYTES_MAX: usize = 1 << 20;
 /// A peek stops skipping aborted messages and gaps after this time.
 const PEEK_SKIP_MAX: Duration = Duration::from_secs(2);
+/// A search by publish time ends after this time at the batch that it has reached, so its caller also gets older messages.
+const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 /// Reads committed messages, or finds the position of one.
 ///
@@ -53,7 +58,8 @@ pub(super) async fn peek_here(
         if is_large(batch_bytes) {
             reading = Some(reserve(batch_bytes).await?);
         }
-        Box::pin(locate(segment, target, request.from)).await?
+        let since_ms = pulsar_time_ms(context, segment, &request);
+        Box::pin(locate(segment, target, request.from, since_ms)).await?
     } else {
         let from = offset_of(segment, request.from).await?;
         let batch_bytes = ledger.uncached_batch_bytes(Offset(from));
@@ -131,15 +137,41 @@ async fn read(
     })
 }
 
+/// The time to locate, if it means the publish time that Pulsar's consumers see.
+fn pulsar_time_ms(
+    context: &BrokerContext,
+    segment: &Segment,
+    request: &PeekRequest,
+) -> Option<u64> {
+    let Place::TimeMs(time_ms) = request.from?.from? else { return None };
+    let is_exact =
+        context.metadata_cache.with_topic(segment.id().topic, |topic| topic.kafka.exact_seeks)?;
+    (is_exact && request.stored_format() == PayloadFormat::Pulsar).then_some(time_ms)
+}
+
+/// Whether Pulsar's consumers see an earlier publish time on a batch that was stored at or after this time. They see the producer's
+/// time unless that is later than the broker's, so no batch that was stored before needs a look.
+fn is_published_before(batch: &StoredBatch, time_ms: u64) -> bool {
+    batch.is_indivisible()
+        && pulsar::Frame::of(&batch.payload)
+            .is_ok_and(|frame| frame.metadata().publish_time_ms < time_ms)
+}
+
 async fn locate(
     segment: &Segment,
     &Locate { last, compacted, ref subscription }: &Locate,
     from: Option<ReadFrom>,
+    since_ms: Option<u64>,
 ) -> Result<PeekResponse, Refusal> {
     let ledger = segment.ledger();
+    // A caller that finds nothing continues here, so it must not lie behind a message that comes during the search.
+    let stable = ledger.stable_offset().0;
     let found = if last {
         ledger.last_message(compacted).await
     } else {
+        // A subscription's seek by time must not pass the batches that are addressed to it.
+        let finds_addressed = !subscription.is_empty()
+            && matches!(from.and_then(|from| from.from), Some(Place::TimeMs(_)));
         let from = match compacted {
             true => compacted_from(segment, from).await?.0,
             false => offset_of(segment, from).await?,
@@ -153,13 +185,18 @@ async fn locate(
             read.map(|batches| batches.into_iter().next().map(|batch| (from, batch)))
                 .map_err(Into::into)
         } else {
-            ledger.first_message(from, compacted).await
+            let until = Instant::now() + SEARCH_MAX;
+            let is_wanted = |batch: &StoredBatch| {
+                let is_older = since_ms.is_some_and(|time_ms| is_published_before(batch, time_ms));
+                (finds_addressed || batch.is_for(None)) && (!is_older || Instant::now() >= until)
+            };
+            ledger.first_message_where(from, compacted, is_wanted).await
         }
     };
     let found = found.map_err(|error| storage_errors::of_read(&error.into()))?;
     Ok(PeekResponse {
         first_offset: ledger.first_offset_with_view().0,
-        stable_offset: Some(ledger.stable_offset().0),
+        stable_offset: Some(stable),
         next_offset: ledger.next_offset().0,
         located: found.map(|(offset, batch)| located(offset.0, &batch)),
         ..PeekResponse::default()

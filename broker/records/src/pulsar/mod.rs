@@ -128,8 +128,8 @@ impl<'a> Frame<'a> {
         }
     }
 
-    /// The frame with this publish time, if its producer's is later. A seek goes by the time at which the broker stored a message, so it
-    /// would pass a message whose producer's clock was ahead.
+    /// The frame with this publish time, if its producer's is later. A seek begins at the time at which the broker stored a message, so
+    /// it would pass a message whose producer's clock was ahead.
     #[must_use]
     pub fn published_by(self, stored_at_ms: u64) -> Option<Bytes> {
         (self.metadata.publish_time_ms > stored_at_ms).then(|| {

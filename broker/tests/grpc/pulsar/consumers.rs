@@ -228,7 +228,7 @@ async fn a_seek_reconnects_its_consumer_and_a_reader_keeps_the_position_that_it_
             (Some(id((ledger, 2), &[])), None, (0, within)),
             (Some(id((ledger, 1), &[])), None, (4, vec![])),
             (Some(id((ledger, 4), &[0b1100])), None, (4, rest)),
-            (None, Some(1), (0, vec![])),
+            (None, Some(0), (0, vec![])),
         ] {
             seek(&mut wire, to, time_ms).await;
             wire.subscribe(&consumer, 1).await.expect("subscribed");
@@ -251,7 +251,7 @@ async fn a_reader_keeps_its_seek_by_time_if_it_reconnects_to_another_broker() {
     let at_end = reader(0, "t", (i64::MAX, i64::MAX));
     for reconnects_elsewhere in [false, true] {
         wire.subscribe(&at_end, 0).await.expect("subscribed");
-        seek(&mut wire, None, Some(1)).await;
+        seek(&mut wire, None, Some(0)).await;
         if reconnects_elsewhere {
             wire = Wire::to(&pair.other).await;
         }
@@ -274,7 +274,7 @@ async fn a_reset_behind_a_message_of_a_batch_skips_none_of_the_later_ones() {
     wire.subscribe(&consumer(0, "t", Sharing::Exclusive), 0).await.expect("subscribed");
     wire.close_consumer(0).await.expect("closed");
     let path = format!("/admin/v2/persistent/{TOPIC}/subscription/s/resetcursor");
-    for (index, expected) in [(1, 4), (3, 8), (-1, 8)] {
+    for (index, expected) in [(1, 6), (3, 8), (-1, 8)] {
         let body = serde_json::json!({"ledgerId": ledger, "entryId": 4, "batchIndex": index, "excluded": true});
         let (headers, body) = ([("content-type", "application/json")], body.to_string());
         let answer = crate::rest::call(&cluster, "POST", &path, &headers, body.as_bytes()).await;

@@ -7,6 +7,7 @@ mod consumers;
 mod keys;
 mod partitions;
 mod producers;
+mod seeks;
 mod topics;
 
 use std::time::Duration;

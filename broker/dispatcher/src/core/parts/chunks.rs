@@ -2,6 +2,8 @@
 //!
 //! A later chunk goes to the consumer that holds the first one, even beyond its credit. Waiting for that credit would stop the other
 //! consumers, and the application of this one cannot free any by processing half a message.
+//!
+//! For the same reason, the chunks of a message count against Pulsar's limits on unacknowledged messages only once the last one is delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +18,8 @@ const PRUNED_FROM: usize = 64;
 pub(crate) struct ChunkRouting {
     first: BTreeMap<u32, u64>,
     prune_at: usize,
+    /// The number of delivered chunks of each message whose last one is still to come.
+    begun: BTreeMap<u32, u64>,
     /// On key-shared subscriptions: the messages whose last chunk was not delivered yet.
     incomplete: BTreeSet<u32>,
     /// The next chunk waits for its consumer's connection.
@@ -38,6 +42,7 @@ impl ChunkRouting {
     pub(crate) fn delivered(&mut self, message: u32, offset: u64, is_held: impl Fn(u64) -> bool) {
         if self.first.len() >= self.prune_at.max(PRUNED_FROM) {
             self.first.retain(|_, offset| is_held(*offset));
+            self.begun.retain(|message, _| self.first.contains_key(message));
             self.prune_at = 2 * self.first.len();
         }
         self.first.insert(message, offset);
@@ -72,16 +77,28 @@ impl ChunkRouting {
 
     pub(crate) fn note_chunk<B: DispatchBatch>(&mut self, batch: &B, tracker: &DeliveryTracker<B>) {
         let Some(chunk) = tracker.terms.chunk_of(batch) else { return };
+        let is_held =
+            |offset: u64| tracker.offsets.state(offset).is_some_and(MessageState::is_held);
+        let is_begun = self.first_of(chunk.message).is_some_and(is_held);
+        let earlier = self.begun.remove(&chunk.message).filter(|_| is_begun).unwrap_or(0);
         if self.chunk_holder(batch, tracker).is_none() {
-            let offsets = &tracker.offsets;
-            let is_held = |offset| offsets.state(offset).is_some_and(MessageState::is_held);
             self.delivered(chunk.message, batch.base(), is_held);
         }
         if chunk.is_last {
             self.incomplete.remove(&chunk.message);
-        } else if tracker.terms.by_key() {
+            return;
+        }
+        self.begun.insert(chunk.message, earlier + 1);
+        if tracker.terms.by_key() {
             self.incomplete.insert(chunk.message);
         }
+    }
+
+    /// The chunks that consumers hold and cannot acknowledge yet.
+    pub(crate) fn count_begun(&mut self, offsets: &OffsetStates) -> u64 {
+        let is_held = |offset: &u64| offsets.state(*offset).is_some_and(MessageState::is_held);
+        self.begun.retain(|message, _| self.first.get(message).is_some_and(is_held));
+        self.begun.values().sum()
     }
 
     pub(crate) fn unblock(&mut self) {

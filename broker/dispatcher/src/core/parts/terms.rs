@@ -22,6 +22,8 @@ pub(crate) struct DispatchTerms {
     /// The limits on unacknowledged messages, for a consumer and for all: those that always apply, and those for whole batches.
     unacked_max: (u64, u64),
     whole_unacked_max: (u64, u64),
+    /// The chunks of incomplete messages, by which the limits for whole batches are raised.
+    begun_chunks: u64,
     rules: SubscriptionRules,
     /// Derived from the rules: the look-ahead scan runs; the first message is watched for its expiry.
     looks_ahead: bool,
@@ -35,6 +37,7 @@ impl DispatchTerms {
         Self {
             unacked_max: (limits.unacked_per_consumer_max, limits.unacked_messages_max),
             whole_unacked_max: (u64::MAX, u64::MAX),
+            begun_chunks: 0,
             policy,
             limits,
             now_ms,
@@ -82,11 +85,24 @@ impl DispatchTerms {
         before != limits
     }
 
+    pub(crate) fn limits_whole_batches(&self) -> bool {
+        self.whole_unacked_max != (u64::MAX, u64::MAX)
+    }
+
+    /// Returns false if it is the number from before.
+    pub(crate) fn set_begun_chunks(&mut self, chunks: u64) -> bool {
+        let before = std::mem::replace(&mut self.begun_chunks, chunks);
+        self.choose_unacked_limits();
+        before != chunks
+    }
+
     fn choose_unacked_limits(&mut self) {
         let applies = self.whole_batches && self.is_shared();
         let (of_one, of_all) = if applies { self.whole_unacked_max } else { self.unacked_max };
-        self.limits.unacked_per_consumer_max = of_one.min(self.unacked_max.0);
-        self.limits.unacked_messages_max = of_all.min(self.unacked_max.1);
+        self.limits.unacked_per_consumer_max =
+            of_one.saturating_add(self.begun_chunks).min(self.unacked_max.0);
+        self.limits.unacked_messages_max =
+            of_all.saturating_add(self.begun_chunks).min(self.unacked_max.1);
     }
 
     /// Whether consumers hold messages for a limited time, and may claim them from the next owner.

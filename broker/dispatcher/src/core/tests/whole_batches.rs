@@ -270,6 +270,33 @@ fn interleaved_chunks_stay_with_one_consumer_and_come_again_in_order() {
 }
 
 #[test]
+fn chunks_count_against_the_limits_on_unacknowledged_messages_once_their_message_is_complete() {
+    let kinds = [DispatchKind::Shared, DispatchKind::KeyShared];
+    for (kind, (of_one, of_all)) in
+        kinds.into_iter().flat_map(|kind| [(kind, (2, u64::MAX)), (kind, (u64::MAX, 2))])
+    {
+        // Two messages of three chunks each are interleaved, and three plain messages follow.
+        let log = (0..9_u32).map(|at| {
+            let chunk = ChunkPosition { message: 7 + at % 2, is_first: at < 2, is_last: at >= 4 };
+            Entry { base: at.into(), count: 1, chunk: (at < 6).then_some(chunk) }
+        });
+        let offsets =
+            |given: Vec<Given>| -> Vec<u64> { given.iter().map(|one| one.1[0].0).collect() };
+        let accept = |offsets: [u64; 3]| SettleVerb::Accept {
+            runs: offsets.map(|at| (at, at + 1)).to_vec(),
+        };
+        let mut world = World::new(kind, log.collect());
+        world.core.limit_whole_batches(of_one, of_all);
+        world.attach(1, 0, 100);
+        let mut given = offsets(world.run());
+        assert!(given.starts_with(&[0, 1, 2, 3, 4]) && given.len() <= 6, "{kind:?}: {given:?}");
+        given.extend(offsets(world.settle(1, accept([0, 2, 4]))));
+        assert_eq!(given, [0, 1, 2, 3, 4, 5], "{kind:?}");
+        assert_eq!(offsets(world.settle(1, accept([1, 3, 5]))), [6, 7], "{kind:?}");
+    }
+}
+
+#[test]
 fn a_chunk_that_waited_for_its_key_follows_the_first_one_whatever_the_credit() {
     let chunk = |base| Some(ChunkPosition { message: 7, is_first: base == 0, is_last: base == 1 });
     let log = (0..2).map(|base| Entry { base, count: 1, chunk: chunk(base) });

@@ -8,6 +8,7 @@ use geminga_proto::{
     admin::v1::{CreateSubscriptionRequest, DeleteSubscriptionRequest},
     internal::v1::segment_request::{Cover, Uncover},
     names::{SubscriptionName, TopicName},
+    storage::v1::subscription_value::BatchReset,
     v1::OpenConsume,
 };
 use geminga_runtime::boxed;
@@ -132,6 +133,39 @@ impl Subscriptions {
     ) -> Result<(), Refusal> {
         let topic = session.lookup(topic, 0).await?;
         self.core.catalog.note_batch_index_acks(topic.id, name, library).await
+    }
+
+    /// Notes that the subscription is about to be reset to this segment's offset, which is inside a batch. The caller must have been
+    /// allowed to consume it.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    #[boxed]
+    pub async fn note_batch_reset(
+        &self,
+        session: &Session,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        position: (u32, u64),
+    ) -> Result<(), Refusal> {
+        let (topic, (segment, offset)) = (session.lookup(topic, 0).await?, position);
+        self.core.catalog.note_batch_reset(topic.id, name, BatchReset { segment, offset }).await
+    }
+
+    /// Takes such a note away for a consumer that the caller has open. False: there was none.
+    ///
+    /// # Errors
+    /// As [`Self::lookup`].
+    #[boxed]
+    pub async fn take_batch_reset(
+        &self,
+        session: &Session,
+        topic: &TopicName,
+        name: &SubscriptionName,
+        position: (u32, u64),
+    ) -> Result<bool, Refusal> {
+        let (topic, (segment, offset)) = (session.lookup(topic, 0).await?, position);
+        self.core.catalog.take_batch_reset(topic.id, name, BatchReset { segment, offset }).await
     }
 }
 

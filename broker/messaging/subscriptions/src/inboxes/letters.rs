@@ -59,6 +59,7 @@ impl Route {
             settings: new.settings.clone(),
             queue: new.queue.clone(),
             earlier_ttls: geminga_catalog::EarlierTtls::default(),
+            batch_resets: Box::default(),
             attributes: new.attributes.clone(),
             letters_by,
             group_seen_at_ms: None,

@@ -10,7 +10,10 @@ use geminga_core::{Session, Topic};
 use geminga_http::HttpError;
 use geminga_proto::{
     reason::Reason,
-    v1::{Locate, Located, PayloadFormat, PeekRequest, ReadFrom, read_from::From as Place},
+    v1::{
+        Locate, Located, PayloadFormat, PeekRequest, PeekResponse, ReadFrom,
+        read_from::From as Place,
+    },
 };
 use geminga_records::pulsar::{self, Frame};
 use prost::Message;
@@ -59,15 +62,32 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// The first message at or after a place; without a place the last message.
+    /// The first message at or after a place; without a place the last message. A time is one of the broker's clock.
     pub(super) async fn locate(&self, from: Option<Place>) -> Result<Option<Located>, HttpError> {
+        Ok(self.search(from, PayloadFormat::Unspecified).await?.located)
+    }
+
+    /// Locates the first message that consumers see with this publish time or a later one.
+    pub(super) async fn published_from(&self, time_ms: u64) -> Result<PeekResponse, HttpError> {
+        self.search(Some(Place::TimeMs(time_ms)), PayloadFormat::Pulsar).await
+    }
+
+    async fn search(
+        &self,
+        from: Option<Place>,
+        seen_as: PayloadFormat,
+    ) -> Result<PeekResponse, HttpError> {
         let locate = Locate {
             last: from.is_none(),
             subscription: self.subscription.to_owned(),
             ..Default::default()
         };
-        let request = PeekRequest { locate: Some(locate), ..self.request(from) };
-        Ok(self.services.subscriptions.peek(self.session, request).await?.located)
+        let request = PeekRequest {
+            locate: Some(locate),
+            stored_format: seen_as.into(),
+            ..self.request(from)
+        };
+        Ok(self.services.subscriptions.peek(self.session, request).await?)
     }
 
     /// The entry that begins at this offset.
@@ -81,7 +101,10 @@ impl<'a> Log<'a> {
         // Messages of other protocols are shown with their bytes unchanged.
         let entry = pulsar::entries(delivery, FRAME_BYTES_MAX, |_, _| None).into_iter().next();
         let entry = entry.filter(|entry| entry.offset == offset).ok_or_else(missing)?;
-        let frame = Frame::of(&entry.frame)
+        let corrected = Frame::of(&entry.frame)
+            .ok()
+            .and_then(|frame| frame.published_by(delivery.publish_time_ms));
+        let frame = Frame::of(corrected.as_ref().unwrap_or(&entry.frame))
             .map_err(|error| HttpError::new(Reason::ReadDamaged, error.to_string()))?;
         Ok(response(frame, &format!("{}:{offset}", ledger_of(self.topic))).into_response())
     }
@@ -103,7 +126,7 @@ pub(super) async fn last_id(asked: &Asked<'_>, target: &Target) -> Answer {
 
 /// The id of the first entry that was published at or after a time.
 pub(super) async fn id_at(asked: &Asked<'_>, target: &Target, time_ms: u64) -> Answer {
-    let first = Log::of(asked, target, "")?.locate(Some(Place::TimeMs(time_ms))).await?;
+    let first = Log::of(asked, target, "")?.published_from(time_ms).await?.located;
     id(target, Some(first.ok_or_else(missing)?.base_offset), None)
 }
 

@@ -62,14 +62,9 @@ pub(super) async fn serve(asked: &Asked<'_>, target: &Target, path: &[&str]) -> 
         ("DELETE", []) => delete(asked, target, name).await?,
         ("POST", ["skip_all"]) => seek(asked, target, &name, LATEST).await?,
         ("POST", ["resetcursor", time]) => {
-            seek(asked, target, &name, Place::TimeMs(number(time)?)).await?
+            reset_to_time(asked, target, &name, number(time)?).await?
         }
-        ("POST", ["resetcursor"]) => {
-            let body = asked.json()?;
-            let place = place_of(&target.topic, &body)?;
-            let place = entry_at(asked, target, &name, place, &body).await?;
-            seek(asked, target, &name, place).await?;
-        }
+        ("POST", ["resetcursor"]) => reset_to_id(asked, target, &name).await?,
         ("POST", ["skip", count]) => skip(&Log::of(asked, target, &name)?, number(count)?).await?,
         ("POST", ["expireMessages", seconds]) => {
             expire(asked, target, &describe(asked, target, &name).await?, number(seconds)?).await?
@@ -171,7 +166,7 @@ pub(super) async fn create(asked: &Asked<'_>, topic: &PulsarTopic, name: &str) -
         return Err(exists(format!("subscription {name}")));
     }
     let place = if body.is_null() { LATEST } else { place_of(&target.topic, &body)? };
-    let place = entry_at(asked, target, &escaped, place, &body).await?;
+    let (place, _) = entry_at(asked, target, &escaped, place, &body).await?;
     let start =
         if place == LATEST { SubscriptionStart::Latest } else { SubscriptionStart::Earliest };
     let request = CreateSubscriptionRequest {
@@ -230,18 +225,18 @@ fn place_of(topic: &Topic, body: &Value) -> Result<Place, HttpError> {
     Ok(position_of(ledger_of(topic), id).from.unwrap_or(LATEST))
 }
 
-/// Moves an offset to the start of an entry, so that no subscription starts within a batch. If the `body` excludes the entry's messages
-/// up to its batch index, the entry is passed only if those are all.
+/// Moves an offset to the start of an entry. If the `body` excludes the entry's messages up to its batch index, the entry is passed
+/// only if those are all. Also returns the offset of the message that the body means, if that is inside the entry.
 async fn entry_at(
     asked: &Asked<'_>,
     target: &Target,
     name: &str,
     place: Place,
     body: &Value,
-) -> Result<Place, HttpError> {
-    let Place::Offset(offset) = place else { return Ok(place) };
+) -> Result<(Place, Option<u64>), HttpError> {
+    let Place::Offset(offset) = place else { return Ok((place, None)) };
     let Some(entry) = Log::of(asked, target, name)?.locate(Some(place)).await? else {
-        return Ok(LATEST);
+        return Ok((LATEST, None));
     };
     let index = body["batchIndex"].as_u64();
     let is_excluded = body["excluded"] == true
@@ -249,7 +244,59 @@ async fn entry_at(
         && index.is_none_or(|index| index.saturating_add(1) >= u64::from(entry.count));
     let is_passed = is_excluded
         || means_next_batch(asked.core, target.topic.id, &entry, (offset, index.is_some()));
-    Ok(Place::Offset(if is_passed { entries::end_of(&entry) } else { entry.base_offset }))
+    let earlier =
+        index.map_or(0, |index| index.saturating_add(u64::from(body["excluded"] == true)));
+    let is_inside = entry.base_offset == offset && (1..u64::from(entry.count)).contains(&earlier);
+    let start = if is_passed { entries::end_of(&entry) } else { entry.base_offset };
+    Ok((Place::Offset(start), is_inside.then(|| offset + earlier)))
+}
+
+#[boxed]
+async fn reset_to_id(asked: &Asked<'_>, target: &Target, name: &str) -> Result<(), HttpError> {
+    let body = asked.json()?;
+    let place = place_of(&target.topic, &body)?;
+    let (start, inside) = entry_at(asked, target, name, place, &body).await?;
+    let Some(offset) = inside.filter(|_| target.topic.kafka.exact_seeks) else {
+        return seek(asked, target, name, start).await;
+    };
+    // First, because a consumer may get the batch as soon as the seek is done.
+    let subscription = SubscriptionName::parse(name).map_err(Refusal::from)?;
+    let position = (target.segment()?, offset);
+    asked
+        .services
+        .subscriptions
+        .note_batch_reset(asked.session, &target.topic.name, &subscription, position)
+        .await?;
+    seek(asked, target, name, Place::Offset(offset)).await
+}
+
+#[boxed]
+async fn reset_to_time(
+    asked: &Asked<'_>,
+    target: &Target,
+    name: &str,
+    time_ms: u64,
+) -> Result<(), HttpError> {
+    if !target.topic.kafka.exact_seeks {
+        return seek(asked, target, name, Place::TimeMs(time_ms)).await;
+    }
+    let (subscription, mut segments) = (describe(asked, target, name).await?, partitions(target));
+    // The parents of splits come first (SP6).
+    segments.sort_unstable();
+    for segment in segments.into_iter().filter(|at| covers(&subscription, *at)) {
+        let log = Log {
+            services: asked.services,
+            session: asked.session,
+            topic: &target.topic,
+            segment,
+            subscription: name,
+        };
+        let found = log.published_from(time_ms).await?;
+        let end = found.stable_offset.unwrap_or(found.next_offset);
+        let place = Place::Offset(found.located.map_or(end, |entry| entry.base_offset));
+        seek_on(asked, &target.topic, Some(segment), name, place).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn seek(
@@ -258,9 +305,19 @@ pub(super) async fn seek(
     name: &str,
     place: Place,
 ) -> Result<(), HttpError> {
+    seek_on(asked, &target.topic, target.partition, name, place).await
+}
+
+async fn seek_on(
+    asked: &Asked<'_>,
+    topic: &Topic,
+    segment: Option<u32>,
+    name: &str,
+    place: Place,
+) -> Result<(), HttpError> {
     let request = SeekRequest {
-        topic: target.topic.name.to_string(),
-        segment: target.partition,
+        topic: topic.name.to_string(),
+        segment,
         subscription: name.to_owned(),
         to: Some(ReadFrom { from: Some(place) }),
     };

@@ -171,11 +171,11 @@ impl Consumer {
             (None, Some(time_ms)) => at(Place::TimeMs(u64::try_from(time_ms).unwrap_or(0))),
             (None, None) => return Err(Refusal::request("a seek needs a message id or a time")),
         };
-        if !self.is_reader() {
+        if !self.is_reader() && request.id.is_some() {
             return Ok(to);
         }
         let to = self.log.fixed(to).await?;
-        if request.id.is_none() {
+        if self.is_reader() && request.id.is_none() {
             open::leave_position(self, to).await?;
         }
         Ok(to)

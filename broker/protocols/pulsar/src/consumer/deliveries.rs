@@ -82,8 +82,11 @@ impl Consumer {
             entry.frame = frame;
         }
         let is_partial = found.first().is_some_and(|entry| !entry.ack_set.is_empty());
-        let form =
-            if is_partial { Box::pin(self.log.partial_form()).await } else { Default::default() };
+        let form = if is_partial {
+            Box::pin(self.log.partial_form(delivery)).await
+        } else {
+            Default::default()
+        };
         if is_partial
             && (form.splits || self.log.starts_within(delivery.base_offset, delivery.count))
             && let Some(split) = split_entries(

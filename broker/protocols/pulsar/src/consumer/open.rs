@@ -122,7 +122,8 @@ pub(super) async fn open(
         (None, _) => sought,
         (Some(id), 0) => Some(log.position_of(id).await?),
         (Some(_), back_s) => {
-            Some(at(Place::TimeMs(now_ms.saturating_sub(back_s.saturating_mul(1_000)))))
+            let time_ms = now_ms.saturating_sub(back_s.saturating_mul(1_000));
+            Some(log.fixed(at(Place::TimeMs(time_ms))).await?)
         }
     };
     let named_entry = request.start.as_ref().and_then(|id| u64::try_from(id.entry).ok());

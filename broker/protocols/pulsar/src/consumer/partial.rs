@@ -5,12 +5,15 @@
 //! acknowledged a part of a batch. While that is one library, its consumers get the batch with the settled messages hidden. All other
 //! consumers get the rest as single messages, each with its offset as entry id. Until any library is recorded, such batches come whole.
 //!
+//! A reset into a batch hides the earlier messages from any library, as in Pulsar, but only in the first delivery. So a client without
+//! batch-index acks can acknowledge the batch when it comes again.
+//!
 //! With a filter or a length limit that would deliver removed messages, so a subscription with queue settings always gets single messages.
 
 use std::time::Duration;
 
 use geminga_core::Subscription;
-use geminga_proto::names::SubscriptionName;
+use geminga_proto::{names::SubscriptionName, v1::Delivery};
 use tokio::time::timeout;
 
 use super::positions::Log;
@@ -58,7 +61,7 @@ impl Log {
         id.ack_set.iter().all(|word| *word == 0) && self.splits_batches()
     }
 
-    pub(super) async fn partial_form(&mut self) -> PartialForm {
+    pub(super) async fn partial_form(&mut self, delivery: &Delivery) -> PartialForm {
         if self.batch_index_clients.is_none()
             && !self.compacted
             && let Ok(name) = SubscriptionName::parse(&self.subscription)
@@ -73,7 +76,27 @@ impl Log {
             let stored = timeout(STORE_WAIT_MAX, stored).await;
             self.batch_index_clients = Some(stored.ok().and_then(Result::ok).unwrap_or(0));
         }
-        self.cached_partial_form()
+        let form = self.cached_partial_form();
+        let shows_settled =
+            form.shows_settled && (form.splits || !self.takes_reset(delivery).await);
+        PartialForm { shows_settled, ..form }
+    }
+
+    /// Whether this is the first delivery after a reset into its batch.
+    async fn takes_reset(&self, delivery: &Delivery) -> bool {
+        let first = delivery.deliver.first().filter(|range| range.first > delivery.base_offset);
+        let (Some(range), Ok(name)) = (first, SubscriptionName::parse(&self.subscription)) else {
+            return false;
+        };
+        let (session, position) =
+            (self.client.session(), (self.partition.segment.segment, range.first));
+        let taken = self.client.services().subscriptions.take_batch_reset(
+            &session,
+            &self.partition.name.topic,
+            &name,
+            position,
+        );
+        matches!(timeout(STORE_WAIT_MAX, taken).await, Ok(Ok(true)))
     }
 
     /// Call this before an ack of a part of a batch is settled.

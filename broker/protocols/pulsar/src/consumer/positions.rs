@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use geminga_core::Refusal;
 use geminga_proto::v1::{
-    Locate, Located, PeekRequest, PeekResponse, ReadFrom, SubscriptionStart,
+    Locate, Located, PayloadFormat, PeekRequest, PeekResponse, ReadFrom, SubscriptionStart,
     read_from::From as Place,
 };
 
@@ -43,6 +43,7 @@ impl Log {
             topic: self.partition.name.topic.to_string(),
             segment: self.partition.segment.segment,
             from,
+            stored_format: PayloadFormat::Pulsar.into(),
             locate: Some(Locate { last, compacted: self.compacted, subscription }),
             ..PeekRequest::default()
         };
@@ -97,7 +98,8 @@ impl Log {
         self.start_entry.is_some_and(|start| base < start && start < base + u64::from(count))
     }
 
-    /// The position as it is now, so that a reader that reconnects to it misses nothing that is published meanwhile.
+    /// The position as it is now, so that a reader that reconnects to it misses nothing that is published meanwhile. A time
+    /// means the publish time that consumers see.
     pub(super) async fn fixed(&self, from: ReadFrom) -> Result<ReadFrom, Refusal> {
         let is_latest = from == at(Place::At(SubscriptionStart::Latest.into()));
         if !is_latest && !matches!(from.from, Some(Place::TimeMs(_))) {

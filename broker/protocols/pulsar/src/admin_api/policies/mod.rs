@@ -5,6 +5,7 @@ mod row;
 mod table;
 
 use axum::http::StatusCode;
+use geminga_core::ScopeChange;
 use geminga_http::HttpError;
 use geminga_proto::{
     access::Scope,
@@ -61,6 +62,9 @@ pub(super) async fn serve<'a>(asked: &'a Asked<'_>, level: Level<'a>, path: &[&s
         ("GET" | "POST", ["isAllowAutoUpdateSchema"]) => {
             return schemas::auto_update(asked, level).await;
         }
+        ("GET" | "POST", ["exactSeeks"]) if matches!(level, Level::Topic(_)) => {
+            return exact_seeks(asked, level.scope().to_string()).await;
+        }
         ("GET", ["backlogQuotaMap"]) => {
             return found(quotas(&in_force(asked, level).await?, applied));
         }
@@ -104,6 +108,22 @@ pub(super) async fn serve<'a>(asked: &'a Asked<'_>, level: Level<'a>, path: &[&s
         _ => return Err(left_out::refusal(path)),
     }
     apply(asked, level, change, &now).await
+}
+
+/// A setting that Pulsar lacks. It is off on the topics from before feature level 18.
+async fn exact_seeks(asked: &Asked<'_>, scope: String) -> Answer {
+    let admin = &asked.services.admin;
+    if asked.method == "GET" {
+        return found(admin.scope_settings(asked.session, scope).await?.exact_seeks);
+    }
+    let is_on = asked.parse::<bool>()?;
+    if is_on && !asked.has_pulsar_settings() {
+        let message = "this can be set once every broker and bookie is upgraded";
+        return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
+    }
+    let change = ScopeChange { exact_seeks: Some(is_on), ..ScopeChange::default() };
+    admin.change_scope_settings(asked.session, scope, change).await?;
+    done()
 }
 
 fn read(asked: &Asked<'_>, level: Level<'_>, row: &Row, now: &InForce) -> Option<Value> {

@@ -286,6 +286,7 @@ impl Row {
             annotations: vec![(self.annotation(now), None)],
             auto_creation: matches!(self.effect, Effect::AutoCreation).then_some(AS_THE_BROKER),
             subscription_expires_ms: matches!(self.effect, Effect::SubscriptionExpiry).then_some(0),
+            exact_seeks: None,
         };
         let unset = self.parts().iter().map(|part| part.field).collect();
         Change { unset, settings, ..Change::default() }
