@@ -280,21 +280,26 @@ async fn reset_to_time(
     if !target.topic.kafka.exact_seeks {
         return seek(asked, target, name, Place::TimeMs(time_ms)).await;
     }
-    let (subscription, mut segments) = (describe(asked, target, name).await?, partitions(target));
-    // The parents of splits come first (SP6).
-    segments.sort_unstable();
-    for segment in segments.into_iter().filter(|at| covers(&subscription, *at)) {
-        let log = Log {
-            services: asked.services,
-            session: asked.session,
-            topic: &target.topic,
-            segment,
-            subscription: name,
-        };
-        let found = log.published_from(time_ms).await?;
-        let end = found.stable_offset.unwrap_or(found.next_offset);
-        let place = Place::Offset(found.located.map_or(end, |entry| entry.base_offset));
-        seek_on(asked, &target.topic, Some(segment), name, place).await?;
+    let (subscription, topic) = (describe(asked, target, name).await?, &target.topic);
+    let mut rest = target.partition.map_or(0..topic.segments.len() as u32, |at| at..at + 1);
+    // The parents of splits come first, and a child that is split off meanwhile is moved too (SP6).
+    while let Some(segment) = rest.next() {
+        if covers(&subscription, segment) {
+            let log = Log {
+                services: asked.services,
+                session: asked.session,
+                topic,
+                segment,
+                subscription: name,
+            };
+            let found = log.published_from(time_ms).await?;
+            let end = found.stable_offset.unwrap_or(found.next_offset);
+            let place = Place::Offset(found.located.map_or(end, |entry| entry.base_offset));
+            seek_on(asked, topic, Some(segment), name, place).await?;
+        }
+        if rest.is_empty() && target.partition.is_none() {
+            rest.end = asked.session.stored_topic(&topic.name).await?.segments.len() as u32;
+        }
     }
     Ok(())
 }
