@@ -53,7 +53,7 @@ pub use geminga_base::{
     traffic::TrafficMeter,
 };
 pub use geminga_catalog::{
-    AutoCreation, DelayOwner, LOG_RETENTION_MS, NewTopic, ScopeChange, ScopeSettings,
+    AutoCreation, DelayOwner, LOG_RETENTION_MS, NewTopic, REPLICAS_MAX, ScopeChange, ScopeSettings,
     SegmentCoverage, State, Subscription, Topic, default_retention_ms, inheriting,
 };
 pub use geminga_connections::{

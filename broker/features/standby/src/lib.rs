@@ -50,7 +50,7 @@ pub use self::{
     copier::{EntryCopier, SegmentCopier},
     metrics::StandbyMetrics,
     remote::OtherCluster,
-    topics::{CopiedCommit, GroupCopy, REPLICAS_MAX},
+    topics::{CopiedCommit, GroupCopy},
 };
 
 /// The bound of a request's `bytes_max`.

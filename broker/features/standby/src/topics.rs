@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use geminga_auth::{AuthContext, AuthenticatedCaller};
 use geminga_base::errors::Refusal;
 use geminga_catalog::{
-    NewSubscriptionOptions, NewTopic, Start, State, Subscription, SubscriptionFlags, Topic,
+    NewSubscriptionOptions, NewTopic, REPLICAS_MAX, Start, State, Subscription, SubscriptionFlags,
+    Topic,
 };
 use geminga_connections::{
     limits::TenantAccount,
@@ -31,9 +32,6 @@ use crate::StandbyService;
 /// The fences of copied commits. Those of a group's own coordinator are higher.
 const ROUND_FENCE: u64 = 1;
 const RELEASE_FENCE: u64 = 2;
-
-/// The highest number of replicas that a partition shows to Kafka's clients.
-pub const REPLICAS_MAX: u32 = 16;
 
 /// A group's committed offset at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]

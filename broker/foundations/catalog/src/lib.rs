@@ -84,7 +84,7 @@ pub use self::{
         DelayOwner, NewSubscriptionOptions, Start, State, Subscription, SubscriptionFlags,
     },
     tenants::{Namespace, Tenant},
-    topics::{NewTopic, SegmentRange, Topic},
+    topics::{NewTopic, REPLICAS_MAX, SegmentRange, Topic},
 };
 
 /// Counter of topic ids; changed by every topic creation.

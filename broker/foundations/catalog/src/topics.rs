@@ -30,6 +30,9 @@ use crate::{
 /// Keys of segments or subscriptions that one transaction writes or deletes.
 const KEYS_PER_TXN: usize = 100;
 
+/// The most replicas that a partition shows to Kafka's clients, since each Metadata response names them all.
+pub const REPLICAS_MAX: u32 = 16;
+
 /// A topic as stored.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topic {

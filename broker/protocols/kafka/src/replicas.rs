@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use geminga_core::{
-    Refusal, Topic,
+    REPLICAS_MAX, Refusal, Topic,
     kafka_acl::{ALTER, DESCRIBE, KafkaResource},
 };
 use geminga_kafka_protocol::{
@@ -25,15 +25,12 @@ use geminga_proto::{
 
 use super::{client::Client, distinct, failure::Failure, nodes::zones};
 
-/// The limit on replicas, since each Metadata response names that many for each partition.
-const REPLICAS_MAX: usize = 16;
-
 /// Numbers of replicas, by segment.
 type Counts = BTreeMap<u32, u32>;
 
 /// One replica for each zone that has a broker.
 pub(super) fn default_factor(client: &Client) -> i16 {
-    zones(&client.kafka.nodes(&client.session)).len().clamp(1, REPLICAS_MAX) as i16
+    zones(&client.kafka.nodes(&client.session)).len().clamp(1, REPLICAS_MAX as usize) as i16
 }
 
 /// A partition's leader and its replicas, all in sync: the leader, then its followers, which Java's consumer uses only if they are
@@ -176,7 +173,7 @@ fn new_count(
         let message = "No partition reassignment is in progress.";
         return Err(Failure::new(Code::NO_REASSIGNMENT_IN_PROGRESS, message));
     };
-    if !(1..=REPLICAS_MAX).contains(&wanted.len()) {
+    if !(1..=REPLICAS_MAX as usize).contains(&wanted.len()) {
         return Err(invalid(format!("a partition must have 1 to {REPLICAS_MAX} replicas")));
     }
     if let Some(id) = wanted.iter().find(|id| !brokers.contains(id)) {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join;
 use geminga_core::{
-    Refusal,
+    REPLICAS_MAX, Refusal,
     config::BrokerAuthMode,
     kafka_acl::{EVERYONE, covers, principal_of},
 };
@@ -17,7 +17,6 @@ use geminga_proto::{
     admin::v1::{CheckMirrorResponse, ListPrincipalsRequest, MirrorProblem},
 };
 use geminga_runtime::boxed;
-use geminga_standby::REPLICAS_MAX;
 
 use super::{
     acls, groups,
