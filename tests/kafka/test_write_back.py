@@ -109,6 +109,7 @@ def test_a_group(server: Standalone, admin: Provisioner, topic: str, request_kin
 def test_a_share_group_shows_the_level_that_applies_and_takes_kafkas_default(admin: Provisioner, topic: str) -> None:
     assert values(admin, GROUP, topic)["share.isolation.level"] == "read_committed"
     assert admin.set_configs(GROUP, topic, {"share.isolation.level": "read_uncommitted"}) == "NONE"
+    assert values(admin, GROUP, topic)["share.isolation.level"] == "read_uncommitted"
 
 
 def test_a_broker_shows_types_and_nothing_as_writable(admin: Provisioner) -> None:

@@ -26,50 +26,56 @@ pub(crate) struct Run {
     pub(crate) bytes: u64,
 }
 
-/// Disjoint runs by their first offset, and the first offsets of the gaps among them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Addressed(BTreeMap<u64, Run>, BTreeSet<u64>);
+pub(crate) struct Addressed {
+    /// Disjoint, by their first offset.
+    runs: BTreeMap<u64, Run>,
+    /// The first offsets of the gaps among them.
+    gaps: BTreeSet<u64>,
+    /// The subscriptions that read uncommitted messages, so that aborted batches are for them too.
+    pub(crate) uncommitted_readers: BTreeSet<SubscriptionId>,
+}
 
 impl Addressed {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.runs.is_empty()
     }
 
     pub(crate) fn has_gaps(&self) -> bool {
-        !self.1.is_empty()
+        !self.gaps.is_empty()
     }
 
     /// Adds a cut, before any batch. Unlike other gaps it is kept until it is trimmed.
     pub(crate) fn note_cut(&mut self, first: u64, end: u64) {
-        self.0.insert(first, Run { first, end, addressee: GAP, bytes: 0 });
+        self.runs.insert(first, Run { first, end, addressee: GAP, bytes: 0 });
     }
 
     /// Adds one batch, unless it is known.
     pub(crate) fn note(&mut self, run: Run) {
-        let is_full = self.0.len() >= RUNS_MAX;
-        match self.0.range_mut(..=run.first).next_back() {
+        let is_full = self.runs.len() >= RUNS_MAX;
+        match self.runs.range_mut(..=run.first).next_back() {
             Some((_, before)) if before.end > run.first => {}
             Some((_, before)) if (before.end, before.addressee) == (run.first, run.addressee) => {
                 (before.end, before.bytes) = (run.end, before.bytes + run.bytes);
             }
             _ if is_full => {}
             _ => {
-                self.0.insert(run.first, run);
-                self.1.extend((run.addressee == GAP).then_some(run.first));
+                self.runs.insert(run.first, run);
+                self.gaps.extend((run.addressee == GAP).then_some(run.first));
             }
         }
-        if self.1.len() > GAPS_MAX
-            && let Some(oldest) = self.1.pop_first()
+        if self.gaps.len() > GAPS_MAX
+            && let Some(oldest) = self.gaps.pop_first()
         {
-            self.0.remove(&oldest);
+            self.runs.remove(&oldest);
         }
     }
 
     pub(crate) fn forget_below(&mut self, first: u64) {
-        while let Some(entry) = self.0.first_entry()
+        while let Some(entry) = self.runs.first_entry()
             && entry.get().end <= first
         {
-            self.1.remove(&entry.remove().first);
+            self.gaps.remove(&entry.remove().first);
         }
     }
 
@@ -80,9 +86,13 @@ impl Addressed {
         first: u64,
         end: u64,
     ) -> impl Iterator<Item = &Run> {
-        let from = self.0.range(..=first).next_back().map_or(first, |(from, _)| *from);
-        let runs = self.0.range(from..).map(|(_, run)| run).take_while(move |run| run.first < end);
-        runs.filter(move |run| run.addressee != id && run.end > first)
+        let from = self.runs.range(..=first).next_back().map_or(first, |(from, _)| *from);
+        let runs =
+            self.runs.range(from..).map(|(_, run)| run).take_while(move |run| run.first < end);
+        let takes_aborted = self.uncommitted_readers.contains(&id);
+        let is_own =
+            move |run: &Run| run.addressee == id || (takes_aborted && run.addressee == NOBODY);
+        runs.filter(move |run| !is_own(run) && run.end > first)
     }
 
     /// The messages and the bytes in `first..end` that are for other subscriptions.

@@ -130,6 +130,8 @@ impl Subscription {
     pub const DELAY_MARK: &[u8] = b"\0delay";
     /// The same for a delay topic whose messages are due, and wait for one queue. The name of its topic in the namespace follows.
     pub const DUE_MARK: &[u8] = b"\0due";
+    /// The attributes of a share group's subscription with `read_uncommitted`. Since feature level 18.
+    pub const UNCOMMITTED_MARK: &[u8] = b"\0uncommitted";
 
     /// Whether it is the one with this id, rather than a later one of the same name, and is not being deleted.
     pub fn is_still(&self, id: SubscriptionId) -> bool {
@@ -204,6 +206,11 @@ impl Subscription {
     /// Whether a Kafka share group created it, and no native worker has used it.
     pub fn is_of_share_group(&self) -> bool {
         self.group_seen_at_ms.is_some() && self.settings.r#type() == SubscriptionType::Shared
+    }
+
+    /// Whether it gets the messages of open and of aborted transactions (TX10).
+    pub fn reads_uncommitted(&self) -> bool {
+        self.is_of_share_group() && self.attributes.starts_with(Self::UNCOMMITTED_MARK)
     }
 
     /// Whether a Kafka share group is creating it, and may still have to move its cursors from the earliest message to a time.

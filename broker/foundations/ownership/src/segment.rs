@@ -362,6 +362,7 @@ impl Segment {
         );
         self.ledger.set_reserved(*id, is_reserved);
         self.ledger.set_share_group(*id, subscription.is_of_share_group());
+        self.ledger.set_reads_uncommitted(*id, subscription.reads_uncommitted());
         self.ledger.set_length_limit(*id, queue_settings::refusing_limit(name, queue));
         self.ledger.set_takes_overdue(*id, queue.expired() == ExpiredAction::DeadLetter);
         if subscription.flags.is_temporary {

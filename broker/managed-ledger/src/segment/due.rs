@@ -44,7 +44,8 @@ impl ManagedLedger {
             withheld.insert(row.base_offset.0, row.end().0);
         }
         let dues = self.shared.dues.lock();
-        let runs = dues.undecided_runs().chain(dues.lost.iter());
+        let waits_for_outcomes = !dues.addressed.uncommitted_readers.contains(&id);
+        let runs = dues.undecided_runs().filter(|_| waits_for_outcomes).chain(dues.lost.iter());
         runs.for_each(|(first, end)| withheld.insert(first, end));
         let left = || {
             let due_by_ms = if rules.honours_delays { now_ms } else { u64::MAX };

@@ -247,6 +247,18 @@ impl ManagedLedger {
         set_member(&mut self.shared.share_groups.lock(), subscription, is_share_group);
     }
 
+    /// Marks a subscription that gets the messages of open and of aborted transactions (TX10). The mark is not stored.
+    pub fn set_reads_uncommitted(&self, subscription: SubscriptionId, reads_uncommitted: bool) {
+        let mut dues = self.shared.dues.lock();
+        set_member(&mut dues.addressed.uncommitted_readers, subscription, reads_uncommitted);
+    }
+
+    /// See [`Self::set_reads_uncommitted`].
+    #[must_use]
+    pub fn reads_uncommitted(&self, subscription: SubscriptionId) -> bool {
+        self.shared.dues.lock().addressed.uncommitted_readers.contains(&subscription)
+    }
+
     /// Marks the subscription of an external consumer that has never committed on any segment. While it has no offset, it keeps no
     /// messages. The mark is not stored.
     pub fn set_reserved(&self, subscription: SubscriptionId, is_reserved: bool) {

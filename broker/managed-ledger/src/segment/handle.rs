@@ -303,6 +303,7 @@ impl ManagedLedger {
     pub async fn remove_cursor(&self, subscription: SubscriptionId) -> Result<(), SettleError> {
         self.set_external(subscription, false);
         self.set_share_group(subscription, false);
+        self.set_reads_uncommitted(subscription, false);
         self.set_reserved(subscription, false);
         self.change_cursor(CursorChange::Remove(subscription)).await.map(drop)
     }

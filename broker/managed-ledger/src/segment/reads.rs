@@ -37,6 +37,14 @@ enum Isolation {
     PastOpen,
     /// The log as it is stored.
     Uncommitted,
+    /// The whole log, in which no batch names its transaction.
+    AsIfCommitted,
+}
+
+impl Isolation {
+    fn of_subscription(reads_uncommitted: bool) -> Self {
+        if reads_uncommitted { Self::AsIfCommitted } else { Self::PastOpen }
+    }
 }
 
 impl Shared {
@@ -88,6 +96,22 @@ impl ManagedLedger {
         self.read_log(Isolation::PastOpen, from, bytes_max, messages_max).await
     }
 
+    /// As [`Self::read_past_open_as_stored`]. For a subscription that [reads uncommitted](Self::reads_uncommitted) messages, every
+    /// transaction counts as committed.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn read_to_deliver(
+        &self,
+        reads_uncommitted: bool,
+        from: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> Result<Vec<StoredBatch>, ReadError> {
+        let isolation = Isolation::of_subscription(reads_uncommitted);
+        self.read_log(isolation, from, bytes_max, messages_max).await
+    }
+
     /// As [`Self::read`], as far as the tail cache has the batches in the native format. It does not wait, and allocates only for
     /// aborted batches.
     pub fn read_tail(
@@ -99,15 +123,22 @@ impl ManagedLedger {
         self.tail(Isolation::Committed, PayloadFormat::Native, from, bytes_max, messages_max)
     }
 
-    /// As [`Self::read_past_open_as_stored`], as far as the tail cache has the batches in the native format or in `format`.
-    pub fn read_tail_past_open(
+    /// As [`Self::read_to_deliver`], as far as the tail cache has the batches in the native format or in `format`.
+    pub fn read_tail_to_deliver(
         &self,
+        reads_uncommitted: bool,
         format: PayloadFormat,
         from: Offset,
         bytes_max: usize,
         messages_max: usize,
     ) -> impl Iterator<Item = Arc<StoredBatch>> {
-        self.tail(Isolation::PastOpen, format, from, bytes_max, messages_max)
+        self.tail(
+            Isolation::of_subscription(reads_uncommitted),
+            format,
+            from,
+            bytes_max,
+            messages_max,
+        )
     }
 
     fn tail(
@@ -138,7 +169,12 @@ impl ManagedLedger {
         let Some(txn) = batch.txn().filter(|txn| !self.is_open_for(isolation, *txn)) else {
             return Some(batch);
         };
-        Some(match self.shared.view.indexed_outcome(txn, batch.base_offset)? {
+        let outcome = if isolation == Isolation::AsIfCommitted {
+            TxnOutcome::Committed
+        } else {
+            self.shared.view.indexed_outcome(txn, batch.base_offset)?
+        };
+        Some(match outcome {
             TxnOutcome::Aborted => Arc::new(batch.as_aborted()),
             TxnOutcome::Committed if isolation == Isolation::Committed => batch,
             TxnOutcome::Committed => {
@@ -156,7 +192,7 @@ impl ManagedLedger {
     /// Whether a read leaves the batches of the transaction as they are.
     fn is_open_for(&self, isolation: Isolation, txn: TxnId) -> bool {
         match isolation {
-            Isolation::Committed => false,
+            Isolation::Committed | Isolation::AsIfCommitted => false,
             Isolation::PastOpen => self.shared.transactions.lock().is_open(txn),
             Isolation::Uncommitted => true,
         }
@@ -268,6 +304,12 @@ impl ManagedLedger {
     ) -> Result<Vec<StoredBatch>, ReadError> {
         let (view, end) = (&self.shared.view, self.end_for(isolation));
         let answer = match view.read(from, end, bytes_max, messages_max).await {
+            Ok(mut batches) if isolation == Isolation::AsIfCommitted => {
+                for batch in &mut batches {
+                    batch.header.txn.clear();
+                }
+                Ok(batches)
+            }
             Ok(mut batches) => {
                 let is_open = |txn| self.is_open_for(isolation, txn);
                 view.apply_outcomes(&mut batches, is_open).await.map(|()| batches)

@@ -292,7 +292,7 @@ impl Settling {
                 let existing = self.shared.cursors.lock().get(&id).map(Cursor::mark_delete_next);
                 match existing {
                     Some(next) if settled => Err(Ok(next)),
-                    _ => Ok(Resolved::Create(id, self.new_cursor(start))),
+                    _ => Ok(Resolved::Create(id, self.new_cursor(id, start))),
                 }
             }
             CursorChange::Remove(id)
@@ -351,12 +351,14 @@ impl Settling {
         self.shared.recalls.forget_oldest(runs_max, &not_due)
     }
 
-    fn new_cursor(&self, start: Start) -> Cursor {
+    fn new_cursor(&self, id: SubscriptionId, start: Start) -> Cursor {
         let (view, stable) = (&self.shared.view, self.shared.stable_offset());
+        let reads_uncommitted = self.shared.dues.lock().addressed.uncommitted_readers.contains(&id);
         let at = |next| Cursor::starting_at(next, self.lost.saturating_mul(LOST_DECISIONS));
         match start {
             Start::Earliest => at(view.first_offset_with_view()),
             Start::NoOffset => at(view.first_offset_with_view()).without_offset(),
+            Start::Latest if reads_uncommitted => at(*self.shared.end.borrow()),
             Start::Latest => at(stable),
             Start::At(offset) => at(offset.min(stable).max(view.first_offset())),
             Start::LatestWithDelayed => {

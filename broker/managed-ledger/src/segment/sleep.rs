@@ -43,6 +43,7 @@ impl Shared {
         self.external.lock().keys().for_each(|id| (true, id.0).hash(&mut digest));
         self.share_groups.lock().iter().for_each(|id| (false, id.0).hash(&mut digest));
         self.reserved.lock().hash(&mut digest);
+        self.dues.lock().addressed.uncommitted_readers.hash(&mut digest);
         digest.finish()
     }
 }

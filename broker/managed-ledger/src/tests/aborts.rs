@@ -142,7 +142,7 @@ async fn each_kind_of_read_gets_its_own_view_of_open_and_aborted_batches() {
     }
     let past_open = [
         log.read_past_open_as_stored(from, most, 100).await.expect("read"),
-        log.read_tail_past_open(PayloadFormat::Native, from, most, 100).map(tail).collect(),
+        log.read_tail_to_deliver(false, PayloadFormat::Native, from, most, 100).map(tail).collect(),
     ];
     for batches in past_open {
         assert_eq!(visible(&batches), [1, 2, 3, 5]);

@@ -64,7 +64,8 @@ pub fn has_changed(shared: &BrokerContext, segment: &Segment, name: &Subscriptio
             && (known.is_always_on
                 || known.is_reserved
                 || is_always_on(&cached.queue)
-                || cached.flags.is_temporary)
+                || cached.flags.is_temporary
+                || cached.reads_uncommitted() != segment.ledger().reads_uncommitted(cached.id))
     })
 }
 

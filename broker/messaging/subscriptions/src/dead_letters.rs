@@ -222,7 +222,7 @@ impl DeadLetters {
         for letter in letters.iter().take(limits.batch_records_max as usize) {
             let is_read = source.as_ref().is_some_and(|source| source.has(letter.offset));
             if !is_read && !matches!(extent, Extent::Absent(_)) {
-                match read(shared, segment, letter.offset).await {
+                match read(shared, segment, Some(self.id), letter.offset).await {
                     Ok(Some(stored)) => source = Some(Source::new(stored)),
                     Err(refusal) if copies.all.is_empty() => return Err(refusal),
                     Ok(None) | Err(_) => break,
@@ -383,20 +383,22 @@ pub(super) fn producer(segment: &Segment, subscription: &Subscription) -> String
 }
 
 /// The batch that has a message; none when the message was trimmed, lost, aborted or compacted away, and there is nothing to copy. The same
-/// holds for the earlier chunks of a message, which the copy of its last one includes.
+/// holds for the earlier chunks of a message, which the copy of its last one includes. A `reader` of uncommitted messages also finds those.
 pub(super) async fn read(
     context: &SharedContext,
     segment: &Segment,
+    reader: Option<SubscriptionId>,
     offset: u64,
 ) -> Result<Option<StoredBatch>, Refusal> {
     let (ledger, offset) = (segment.ledger(), Offset(offset));
     let stable = ledger.stable_offset();
+    let reads_uncommitted = reader.is_some_and(|id| ledger.reads_uncommitted(id));
     let has_it = |batch: &StoredBatch| {
         !batch.is_stand_in()
             && batch.kept().iter().any(|(first, last)| (*first..=*last).contains(&offset))
     };
     let read = async {
-        let stored = ledger.read_past_open_as_stored(offset, 1, 1).await?;
+        let stored = ledger.read_to_deliver(reads_uncommitted, offset, 1, 1).await?;
         let (format, from) = (PayloadFormat::Native, offset);
         NativeConversion { context, ledger, format, from, bytes_max: 1 }.run(stored, None).await
     };

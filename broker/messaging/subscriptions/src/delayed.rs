@@ -181,7 +181,9 @@ async fn look_ahead(
             return Ok(Some(at));
         }
         let messages = usize::try_from(end - at).unwrap_or(usize::MAX);
-        let read = ledger.read_past_open_as_stored(Offset(at), LOOK_BYTES, messages).await;
+        let reads_uncommitted = ledger.reads_uncommitted(subscription.id);
+        let read =
+            ledger.read_to_deliver(reads_uncommitted, Offset(at), LOOK_BYTES, messages).await;
         let batches = match read {
             Ok(batches) => batches,
             Err(ReadError::Trimmed { first } | ReadError::Lost { next: first }) => {

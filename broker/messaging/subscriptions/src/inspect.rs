@@ -35,7 +35,11 @@ pub async fn inspect_here(
     segment: &Arc<Segment>,
     call: &InspectMessage,
 ) -> Result<Vec<InspectedMessage>, Refusal> {
-    let stored = dead_letters::read(&shared.core, segment, call.offset).await?;
+    let reader = match &call.names[..] {
+        [only] => Box::pin(here(&shared.core, segment, only)).await.ok().map(|found| found.id),
+        _ => None,
+    };
+    let stored = dead_letters::read(&shared.core, segment, reader, call.offset).await?;
     let stored = stored.ok_or_else(|| Refusal::request("the message has just been deleted"))?;
     let place = (call.offset - stored.base_offset.0) as usize;
     let schedule = stored.header.index.as_ref().map(|index| index.schedule(place));

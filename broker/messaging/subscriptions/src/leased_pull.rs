@@ -115,7 +115,7 @@ async fn read(
     let (mut answer_bytes, mut awaited, mut has_waited) = (0, None, false);
     while let Some(from) = unread.front().map(first) {
         let messages: u64 = unread.iter().flat_map(runs).map(|(start, end)| end - start).sum();
-        // A leased message is committed, but may lie behind an open transaction.
+        // The dispatcher has judged the transactions of the leased messages.
         let read = ledger.read_uncommitted_as_stored(Offset(from), bytes_max, messages as usize);
         let batches = match read.await {
             Err(ReadError::Trimmed { first }) if first.0 > from => {

@@ -53,7 +53,7 @@ pub(crate) async fn read_key(
     limit: Duration,
 ) {
     let Ok(Ok(Some(batch))) =
-        timeout(limit, dead_letters::read(context, segment, stuck.offset)).await
+        timeout(limit, dead_letters::read(context, segment, None, stuck.offset)).await
     else {
         return;
     };

@@ -10,7 +10,10 @@ use geminga_core::{Session, WithDetail, lifecycle, relay, relay::batch::SEGMENTS
 use geminga_proto::{
     Feature,
     access::{Action, Scope},
-    admin::v1::{CreateSubscriptionRequest, DeleteSubscriptionRequest, SetPoliciesRequest},
+    admin::v1::{
+        CreateSubscriptionRequest, DeleteSubscriptionRequest, SetPoliciesRequest,
+        UpdateSubscriptionRequest,
+    },
     internal::v1::segment_request::SeekSegment,
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
@@ -38,9 +41,17 @@ fn has_changed() -> Refusal {
     Refusal::new(Reason::Busy, "the subscription has just changed")
 }
 
+fn attributes_of_level(reads_uncommitted: bool) -> Bytes {
+    if reads_uncommitted {
+        Bytes::from_static(Subscription::UNCOMMITTED_MARK)
+    } else {
+        Bytes::new()
+    }
+}
+
 impl ConsumerGroups {
     /// Creates a subscription that belongs to a group until a native consumer uses it. An existing one is returned whatever its start
-    /// and, without `settings`, whatever its settings.
+    /// and, without `settings`, whatever its settings. Only a share group `reads_uncommitted`.
     ///
     /// # Errors
     /// As `create_subscription`.
@@ -52,6 +63,7 @@ impl ConsumerGroups {
         name: &SubscriptionName,
         start: GroupStart,
         settings: Option<&SubscriptionSettings>,
+        reads_uncommitted: bool,
     ) -> Result<Subscription, Refusal> {
         let (shared, settings) = (&self.core, settings.map(geminga_catalog::settings).transpose()?);
         let (stored_start, asked_start) = match start {
@@ -66,8 +78,11 @@ impl ConsumerGroups {
             queue: None,
         };
         let reserves = matches!(start, GroupStart::Reserved);
-        let attributes =
-            if reserves { Bytes::from_static(Subscription::RESERVED_MARK) } else { Bytes::new() };
+        let attributes = if reserves {
+            Bytes::from_static(Subscription::RESERVED_MARK)
+        } else {
+            attributes_of_level(reads_uncommitted)
+        };
         let beginning = NewSubscriptionOptions {
             of_group: true,
             attributes,
@@ -115,6 +130,35 @@ impl ConsumerGroups {
             |found: Subscription| found.state == State::Ready && (reserves || !found.is_reserved());
         session.until_subscriptions(|| cached().is_some_and(is_made)).await;
         Ok(made)
+    }
+
+    /// Sets whether a share group's subscription gets the messages of open and of aborted transactions.
+    ///
+    /// # Errors
+    /// BUSY if a native consumer has adopted it; as `update_subscription`.
+    #[boxed]
+    pub async fn set_reads_uncommitted(
+        &self,
+        session: &Session,
+        topic: &Topic,
+        name: &SubscriptionName,
+        reads_uncommitted: bool,
+    ) -> Result<(), Refusal> {
+        let request = UpdateSubscriptionRequest {
+            topic: topic.name.to_string(),
+            name: name.to_string(),
+            ..Default::default()
+        };
+        let request = WithDetail(request, ("reads_uncommitted", reads_uncommitted));
+        let edit = move |found: &mut Subscription| {
+            if !found.is_of_share_group() {
+                return Err(has_changed());
+            }
+            found.attributes = attributes_of_level(reads_uncommitted);
+            Ok(())
+        };
+        let update = lifecycle::update_subscription(&self.core, topic, name, edit);
+        session.administer(&request, update).await.map(drop)
     }
 
     /// Deletes a subscription unless it has changed since it was read: a native consumer may have adopted it.

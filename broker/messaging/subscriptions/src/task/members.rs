@@ -169,6 +169,7 @@ impl DispatcherTask {
         segments: u32,
     ) -> Result<ConsumeOpened, Refusal> {
         self.refuse_beside_external()?;
+        self.check_isolation(true)?;
         if let Some(others) = self.members.excluding(&self.dispatcher, spec) {
             let message = format!("subscription {} has {others}", self.name);
             return Err(Refusal::new(Reason::ConsumerExists, message));

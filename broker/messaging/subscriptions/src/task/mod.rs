@@ -30,6 +30,7 @@ mod external;
 mod feeds;
 mod frames;
 mod inbox;
+mod isolation;
 mod lives;
 mod members;
 mod modes;
@@ -152,6 +153,8 @@ pub(super) struct DispatcherTask {
     earlier_ttls: EarlierTtls,
     /// Its expiries and dead letters are delayed messages that have come due.
     releases_delayed: bool,
+    /// It delivers the messages of open and of aborted transactions (`isolation`).
+    reads_uncommitted: bool,
     marks: Marks,
     /// Limits the batches that are kept inflated for feeds.
     inflated: Option<ByteBudget>,
@@ -296,6 +299,11 @@ impl DispatcherTask {
             earlier_ttls: subscription.earlier_ttls.clone(),
             releases_delayed: segment.id().topic.is_scheduled_log()
                 || subscription.is_of_delay_topic(),
+            reads_uncommitted: isolation::reads_uncommitted(
+                ledger,
+                subscription.id,
+                dispatcher.kind(),
+            ),
             marks: Marks::of(&subscription.queue)?,
             dead_letters: DeadLetters::new(&segment, subscription),
             dispatcher,
@@ -378,10 +386,14 @@ impl DispatcherTask {
         let mut sources = self.sources(commands);
         self.take_limits();
         loop {
+            if self.has_other_isolation() {
+                return Some(Box::pin(self.wind_up(Over::OtherType)).await);
+            }
             self.look_at_lives();
             self.retry_if_due();
             self.dispatcher.on_end(self.segment.ledger().next_offset().0);
-            self.dispatcher.transactions_mut().on_stable(self.segment.ledger().stable_offset().0);
+            let decided_end = self.decided_end();
+            self.dispatcher.transactions_mut().on_stable(decided_end);
             // Deleted messages that were read ahead are not delivered.
             self.dispatcher.on_cursor(self.segment.ledger().log_start().0);
             self.look_at_cursor();

@@ -35,6 +35,7 @@ impl Pull {
 impl DispatcherTask {
     pub(super) fn pull(&mut self, request: PullCommand, answer: CommandReply<Vec<Delivery>>) {
         let allowed = self.check_rules().and_then(|()| self.refuse_beside_external());
+        let allowed = allowed.and_then(|()| self.check_isolation(request.is_native));
         if let Err(refusal) = allowed.and_then(|()| self.enter_mode(Mode::default())) {
             return drop(answer.send(Err(refusal)));
         }

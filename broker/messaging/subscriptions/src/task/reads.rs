@@ -72,6 +72,7 @@ impl DispatcherTask {
             (self.dispatcher.backlog().inherited(), self.began + INHERITED_WAIT_MAX);
         let (shared, segment, id) = (&self.shared, &self.segment, self.id);
         let (ledger, format) = (segment.ledger(), self.mode.whole_batches);
+        let reads_uncommitted = self.reads_uncommitted;
         while let Some(from) = unread.next_inside(0) {
             let runs: Vec<(u64, u64)> = unread.iter().take(INHERITED_RUNS_MAX).collect();
             let reader = read_budget::reader_of(segment, Some(id));
@@ -84,7 +85,7 @@ impl DispatcherTask {
             );
             let bytes_max = held.as_ref().map_or(1, Permit::bytes) as usize;
             let read = Box::pin(async {
-                let stored = read_runs(ledger, from, &runs, bytes_max).await?;
+                let stored = read_runs(ledger, reads_uncommitted, from, &runs, bytes_max).await?;
                 let (context, from) = (&shared.core, Offset(from));
                 NativeConversion { context, ledger, format, from, bytes_max }
                     .run(stored, None)
@@ -133,7 +134,8 @@ impl DispatcherTask {
         let (format, since) = (self.mode.whole_batches, self.view_since);
         let is_in_view = self.mode.compacted && from < ledger.compaction().compacted_to.0;
         if !is_scarce && !is_in_view && !yields {
-            let cached = ledger.read_tail_past_open(
+            let cached = ledger.read_tail_to_deliver(
+                self.reads_uncommitted,
                 format,
                 Offset(from),
                 bytes_max as usize,
@@ -180,7 +182,7 @@ impl DispatcherTask {
             if is_catching_up { ledger.catch_up_read_bytes(bytes_max) } else { bytes_max };
         let (ledger, shared) = (ledger.clone(), Arc::clone(&self.shared));
         let (segment, marks) = (Arc::clone(&self.segment), self.marks.clone());
-        let start = self.due_start;
+        let (start, reads_uncommitted) = (self.due_start, self.reads_uncommitted);
         let is_for_streams = is_for_consumers && !self.members.is_empty();
         let needed = (of == ReadPurpose::Replay)
             .then(|| self.dispatcher.backlog().needed(from, from.saturating_add(messages_max)));
@@ -199,8 +201,8 @@ impl DispatcherTask {
                 _ if is_in_view => {
                     Box::pin(view::read(&ledger, start, since, limit.0, limit.1)).await
                 }
-                Some(runs) => read_runs(&ledger, from, &runs, bytes_max).await,
-                None => ledger.read_past_open_as_stored(start, limit.0, limit.1).await,
+                Some(runs) => read_runs(&ledger, reads_uncommitted, from, &runs, bytes_max).await,
+                None => ledger.read_to_deliver(reads_uncommitted, start, limit.0, limit.1).await,
             };
             // The dispatcher needs to know the chunks that a conversion joins.
             let mut chunks = BTreeMap::new();
@@ -322,14 +324,16 @@ impl DispatcherTask {
 /// The batch at `from`, and those that hold the runs, as far as they fit. Batches between the runs are not read.
 async fn read_runs(
     ledger: &ManagedLedger,
+    reads_uncommitted: bool,
     from: u64,
     runs: &[(u64, u64)],
     bytes_max: usize,
 ) -> Result<Vec<StoredBatch>, ReadError> {
     let until =
         runs.iter().fold(from + 1, |end, run| if run.0 <= end { end.max(run.1) } else { end });
-    let mut batches =
-        ledger.read_past_open_as_stored(Offset(from), bytes_max, (until - from) as usize).await?;
+    let mut batches = ledger
+        .read_to_deliver(reads_uncommitted, Offset(from), bytes_max, (until - from) as usize)
+        .await?;
     let Some(last) = batches.last().filter(|last| last.end().0 >= until) else {
         return Ok(batches);
     };
@@ -349,7 +353,8 @@ async fn read_runs(
         let expected = ((end - start).div_ceil(count) as usize).saturating_mul(bytes);
         let allowed = Some(unplanned).filter(|unplanned| *unplanned >= bytes)?;
         unplanned = unplanned.saturating_sub(expected);
-        Some(ledger.read_past_open_as_stored(
+        Some(ledger.read_to_deliver(
+            reads_uncommitted,
             Offset(start),
             allowed.min(expected * 2),
             (end - start) as usize,

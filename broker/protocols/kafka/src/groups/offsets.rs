@@ -349,6 +349,7 @@ impl Coordinated<'_> {
                 name,
                 GroupStart::Earliest,
                 Some(&settings()),
+                false,
             )
             .await?;
         self.attend().await;

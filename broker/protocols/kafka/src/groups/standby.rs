@@ -184,6 +184,7 @@ async fn reserve_one(
                 name,
                 GroupStart::Reserved,
                 Some(&settings()),
+                false,
             )
             .await?;
     }

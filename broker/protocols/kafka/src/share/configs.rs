@@ -1,13 +1,13 @@
 //! The configuration of a consumer group or a share group. It is stored with the namespace, since it is set before the group has a subscription.
-//! From then on a share group's lease and limit of attempts are those of its subscriptions.
+//! From then on a share group's lease, limit of attempts and isolation level are those of its subscriptions.
 
-use geminga_core::kafka_acl::ALTER_CONFIGS;
+use geminga_core::{Subscription, kafka_acl::ALTER_CONFIGS};
 use geminga_groups::GroupConfig;
 use geminga_kafka_protocol::{
     Code,
     group::{self, Timing},
     messages::{AlteredConfigs, ChangedConfig, DescribedConfig},
-    share::{ATTEMPTS_MAX, CONFIGS, LEASE, Settings},
+    share::{ATTEMPTS_MAX, CONFIGS, ISOLATION, LEASE, Settings, as_shown, as_stored, level},
 };
 use geminga_proto::{
     Feature,
@@ -48,17 +48,40 @@ async fn check_timing(client: &Client, configs: &GroupConfig) -> Result<(), Fail
     Ok(())
 }
 
+/// The subscriptions that must change for this level. Refuses a level that one of them, or some broker of the cluster, would not honour.
+async fn with_other_level(
+    client: &Client,
+    queues: &[Queue],
+    reads_uncommitted: bool,
+) -> Result<Vec<Queue>, Failure> {
+    if reads_uncommitted {
+        let words = "a share group can read uncommitted records once every node is upgraded";
+        client.kafka.core.require_feature_level(Feature::KafkaProvisioning.level(), words).await?;
+    }
+    let mut others = queues.to_vec();
+    others.retain(|queue| queue.1.reads_uncommitted() != reads_uncommitted);
+    if let Some((topic, native)) = others.iter().find(|queue| !queue.1.is_of_share_group()) {
+        return Err(invalid(format!(
+            "subscription {} of {} belongs to native workers, which read only committed messages",
+            native.name, topic.name
+        )));
+    }
+    Ok(others)
+}
+
 impl Group<'_> {
     pub(super) async fn settings(&self) -> Result<Settings, Failure> {
         let groups = &self.client.kafka.services.groups;
-        let stored = groups.group_config_unchecked(&self.key.0, self.id()).await?;
+        let mut stored = groups.group_config_unchecked(&self.key.0, self.id()).await?;
+        as_shown(&mut stored);
         Settings::of(&stored).map_err(invalid)
     }
 
-    /// As stored, with the values that its first subscription has now.
+    /// As stored, with the values that its first subscription has now. It reads uncommitted records if all of them do.
     async fn configs(&self, queues: &[Queue]) -> Result<GroupConfig, Failure> {
         let groups = &self.client.kafka.services.groups;
         let mut configs = groups.group_config(&self.client.session, &self.key.0, self.id()).await?;
+        as_shown(&mut configs);
         let stored = Settings::of(&configs).map_err(invalid)?;
         if let Some((_, first)) = queues.first() {
             let attempts_max = first.settings.retry.as_ref().map_or(0, |retry| retry.attempts_max);
@@ -67,6 +90,10 @@ impl Group<'_> {
                 (ATTEMPTS_MAX, attempts_max.into(), stored.attempts_max),
             ] {
                 configs.extend((is != u64::from(was)).then(|| (name.to_owned(), is.to_string())));
+            }
+            let reads_uncommitted = queues.iter().all(|queue| queue.1.reads_uncommitted());
+            if reads_uncommitted != stored.reads_uncommitted {
+                configs.insert(ISOLATION.to_owned(), level(reads_uncommitted).to_owned());
             }
         }
         Ok(configs)
@@ -149,12 +176,26 @@ async fn change(
             updates.push((queue, settings));
         }
     }
+    let sets_level = replaces || changes.iter().any(|change| change.name == ISOLATION);
+    let to_other_level = if sets_level {
+        with_other_level(client, &queues, after.reads_uncommitted).await?
+    } else {
+        Vec::new()
+    };
     if only_checks {
         return Ok(());
     }
     // Subscriptions that are created from now on get the new values.
     let groups = &client.kafka.services.groups;
-    groups.change_group_config(session, &client.namespace, id, &configs, edit).await?;
+    let edit_stored = |stored: &mut GroupConfig| {
+        as_shown(stored);
+        edit(stored);
+        as_stored(stored);
+    };
+    groups.change_group_config(session, &client.namespace, id, &configs, edit_stored).await?;
+    for (topic, found) in &to_other_level {
+        groups.set_reads_uncommitted(session, topic, &found.name, after.reads_uncommitted).await?;
+    }
     for ((topic, found), settings) in &updates {
         let (topic, name) = (topic.name.to_string(), found.name.to_string());
         let request = UpdateSubscriptionRequest {
@@ -168,7 +209,9 @@ async fn change(
     }
     let is_seen = || {
         let mut all = updates.iter();
+        let has_level = |seen: Subscription| seen.reads_uncommitted() == after.reads_uncommitted;
         all.all(|(queue, to)| group.seen(&queue.0).is_none_or(|seen| seen.settings == *to))
+            && to_other_level.iter().all(|queue| group.seen(&queue.0).is_none_or(has_level))
     };
     session.until_subscriptions(is_seen).await;
     Ok(())

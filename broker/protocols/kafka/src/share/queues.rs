@@ -69,7 +69,8 @@ impl Group<'_> {
         }
         let (client, name) = (self.client, &self.subscription);
         self.check_upgraded().await?;
-        let Settings { start, attempts_max, lease_ms, .. } = self.settings().await?;
+        let Settings { start, attempts_max, lease_ms, reads_uncommitted, .. } =
+            self.settings().await?;
         let (start, _alone) = match start {
             Start::Latest => (GroupStart::Latest, None),
             Start::Earliest => (GroupStart::Earliest, None),
@@ -94,6 +95,15 @@ impl Group<'_> {
         };
         let settings = found.is_none().then_some(&settings);
         let groups = &client.kafka.services.groups;
-        Ok(groups.create_group_subscription(&client.session, topic, name, start, settings).await?)
+        Ok(groups
+            .create_group_subscription(
+                &client.session,
+                topic,
+                name,
+                start,
+                settings,
+                reads_uncommitted,
+            )
+            .await?)
     }
 }

@@ -1,6 +1,7 @@
 //! Share groups: the group `s` on the topic `t`.
 
 mod groups;
+mod isolation;
 pub(super) mod records;
 
 use std::time::Duration;

@@ -14,7 +14,9 @@ mod tests;
 pub use self::{
     members::{Member, ShareGroup},
     session::{Acknowledged, CLOSING_EPOCH, Lease, Partition, Session, Settle, Verdict},
-    settings::{ATTEMPTS_MAX, CONFIGS, LEASE, Settings, Start},
+    settings::{
+        ATTEMPTS_MAX, CONFIGS, ISOLATION, LEASE, Settings, Start, as_shown, as_stored, level,
+    },
 };
 
 /// The next epoch. Those below 1 mean something else.

@@ -5,16 +5,21 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 const START: &str = "share.auto.offset.reset";
 pub const ATTEMPTS_MAX: &str = "share.delivery.count.limit";
 const HEARTBEAT: &str = "share.heartbeat.interval.ms";
-const ISOLATION: &str = "share.isolation.level";
+pub const ISOLATION: &str = "share.isolation.level";
 pub const LEASE: &str = "share.record.lock.duration.ms";
 const SESSION: &str = "share.session.timeout.ms";
+
+const COMMITTED: &str = "read_committed";
+const UNCOMMITTED: &str = "read_uncommitted";
+/// The stored form of [`UNCOMMITTED`]. Before feature level 18 that was stored as it is, and meant [`COMMITTED`].
+const STORED_UNCOMMITTED: &str = "uncommitted";
 
 /// Every name, with its default.
 pub const CONFIGS: [(&str, &str); 6] = [
     (START, "latest"),
     (ATTEMPTS_MAX, "5"),
     (HEARTBEAT, "5000"),
-    (ISOLATION, "read_committed"),
+    (ISOLATION, COMMITTED),
     (LEASE, "30000"),
     (SESSION, "45000"),
 ];
@@ -38,6 +43,7 @@ pub struct Settings {
     pub lease_ms: u32,
     pub heartbeat_ms: u32,
     pub session_ms: u32,
+    pub reads_uncommitted: bool,
 }
 
 impl Settings {
@@ -56,8 +62,7 @@ impl Settings {
             let number = text(name).parse().ok().filter(|number| range.contains(number));
             number.ok_or_else(|| wrong(name, &format!("from {} to {}", range.start(), range.end())))
         };
-        // A shared subscription delivers only committed messages, at either level.
-        if !matches!(text(ISOLATION), "read_uncommitted" | "read_committed") {
+        if !matches!(text(ISOLATION), UNCOMMITTED | COMMITTED) {
             return Err(wrong(ISOLATION, "read_uncommitted or read_committed"));
         }
         let start = match text(START) {
@@ -73,7 +78,29 @@ impl Settings {
             lease_ms: number(LEASE, 1..=7 * 24 * HOUR_MS)?,
             heartbeat_ms: number(HEARTBEAT, 100..=session_ms - 1)?,
             session_ms,
+            reads_uncommitted: text(ISOLATION) == UNCOMMITTED,
         })
+    }
+}
+
+/// The value of [`ISOLATION`].
+#[must_use]
+pub fn level(reads_uncommitted: bool) -> &'static str {
+    if reads_uncommitted { UNCOMMITTED } else { COMMITTED }
+}
+
+/// Turns a stored configuration into the one that applies.
+pub fn as_shown(configs: &mut BTreeMap<String, String>) {
+    if let Some(value) = configs.get_mut(ISOLATION) {
+        let shown = level(value.as_str() == STORED_UNCOMMITTED);
+        shown.clone_into(value);
+    }
+}
+
+/// The reverse of [`as_shown`].
+pub fn as_stored(configs: &mut BTreeMap<String, String>) {
+    if let Some(value) = configs.get_mut(ISOLATION).filter(|value| value.as_str() == UNCOMMITTED) {
+        STORED_UNCOMMITTED.clone_into(value);
     }
 }
 
