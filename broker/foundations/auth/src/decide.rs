@@ -99,8 +99,9 @@ impl Authorizer {
     }
 
     /// Whether a grant gives the caller exactly this role on the scope.
-    pub fn has_role(&self, caller: &AuthenticatedCaller, role: Role, scope: &Scope) -> bool {
+    fn has_role(&self, caller: &AuthenticatedCaller, role: Role, scope: &Scope) -> bool {
         self.stands(caller).is_ok()
+            && caller.principal.can_have_rights_on(scope)
             && self.rights().held_by(caller).any(|it| it.role == role && it.scope.contains(scope))
     }
 
@@ -171,7 +172,7 @@ impl Authorizer {
         let needs = request.needs()?;
         // Recorded first, so that a change is seen either by the check below or by the task that watches the stream.
         pass.needs.lock().clone_from(&needs);
-        self.check_all(pass, &needs).inspect_err(|_| pass.needs.lock().clear())?;
+        self.check_request(pass, request, &needs).inspect_err(|_| pass.needs.lock().clear())?;
         self.audit_request(pass, request, &needs);
         Ok(needs.into_iter().next().map(|(_, scope)| scope))
     }
@@ -195,7 +196,7 @@ impl Authorizer {
         request: &dyn RequiresPermissions,
     ) -> Result<Vec<(Action, Scope)>, Refusal> {
         let needs = request.needs()?;
-        self.check_all(pass, &needs)?;
+        self.check_request(pass, request, &needs)?;
         self.audit_request(pass, request, &needs);
         Ok(needs)
     }
@@ -256,6 +257,18 @@ impl Authorizer {
                 to: to.map(|to| (to.action, to.scope.clone())),
             });
         }
+    }
+
+    fn check_request(
+        &self,
+        pass: &AuthContext,
+        request: &dyn RequiresPermissions,
+        needs: &[(Action, Scope)],
+    ) -> Result<(), Refusal> {
+        let is_by_role = request.also_allowed_by().is_some_and(|role| {
+            needs.iter().all(|(_, scope)| self.has_role(&pass.caller, role, scope))
+        });
+        if is_by_role { Ok(()) } else { self.check_all(pass, needs) }
     }
 
     fn check_all(&self, pass: &AuthContext, needs: &[(Action, Scope)]) -> Result<(), Refusal> {

@@ -54,6 +54,11 @@ pub trait RequiresPermissions: std::fmt::Debug {
         !self.is_change()
     }
 
+    /// A role that allows this one call, though it lacks the call's action. No stream stays open by it.
+    fn also_allowed_by(&self) -> Option<Role> {
+        None
+    }
+
     /// Every (action, resource) pair.
     ///
     /// # Errors

@@ -331,3 +331,35 @@ async fn a_topic_gets_no_partitions_that_a_connected_consumer_or_reader_would_mi
             .await;
     }
 }
+
+#[tokio::test]
+async fn the_role_autocreate_creates_a_topic_only_by_using_it_and_that_is_audited_as_a_creation() {
+    let audit = tempfile::NamedTempFile::new().expect("made");
+    let cluster = Cluster::start_with(|config| {
+        crate::access::on(config);
+        listens(config);
+        config.auth.audit_file = Some(audit.path().into());
+    })
+    .await;
+    let token =
+        cluster.user("app", &["publish public/default", "autocreate public/default/t*"]).await;
+    let mut wire = Wire::connect(cluster.broker(), JAVA, Some(&token)).await.expect("let in");
+    wire.open(&producer(1, "persistent://public/default/t")).await.expect("created");
+    let outside = wire.open(&producer(2, "persistent://public/default/u")).await;
+    assert_eq!(code(outside), ServerError::AuthorizationError);
+
+    let request = geminga_proto::admin::v1::CreateTopicRequest {
+        name: "public/default/t2".into(),
+        segments: 1,
+        partitioner: 0,
+    };
+    let created = cluster.showing(&token).await.admin().create_topic(request).await;
+    assert_eq!(crate::harness::refused(created), geminga_proto::reason::Reason::PermissionDenied);
+
+    let text = std::fs::read_to_string(audit.path()).expect("written");
+    let lines =
+        text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let changes = lines.filter(|line| line["audit"] == "change" && line["principal"] == "user:app");
+    let changes = changes.map(|line| ["action", "resource", "verdict"].map(|it| line[it].clone()));
+    assert_eq!(Vec::from_iter(changes), [["create", TOPIC, "done"]]);
+}

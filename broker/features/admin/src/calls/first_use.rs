@@ -6,24 +6,26 @@ use geminga_catalog::{NewTopic, Topic};
 use geminga_core::{BoxedCall, Session, lifecycle};
 use geminga_proto::{
     access::{Action, Role, Scope},
+    admin::v1::CreateTopicRequest,
     names::TopicName,
 };
 
 use crate::Admin;
 
 #[derive(Debug)]
-struct CreateTopicOnFirstUse {
-    name: TopicName,
-}
+struct OnFirstUse(CreateTopicRequest);
 
-impl RequiresPermissions for CreateTopicOnFirstUse {
+impl RequiresPermissions for OnFirstUse {
     fn is_change(&self) -> bool {
         true
     }
 
+    fn also_allowed_by(&self) -> Option<Role> {
+        Some(Role::AutoCreate)
+    }
+
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
-        // The caller's role was checked before.
-        Ok(vec![(Action::Lookup, Scope::Topic(self.name.clone()))])
+        self.0.needs()
     }
 }
 
@@ -35,16 +37,13 @@ impl Admin {
         name: &TopicName,
         new: NewTopic,
     ) -> BoxedCall<'a, Topic> {
-        let scope = Scope::Topic(name.clone());
-        let caller = &session.connection.pass().caller;
-        if session.may(Action::Create, &scope)
-            || !self.core.authorizer.has_role(caller, Role::AutoCreate, &scope)
-        {
-            return self.create_topic_as(session, name, new);
-        }
-        session.call(CreateTopicOnFirstUse { name: name.clone() }, |r| async move {
-            session.check_writable(r.name.namespace())?;
-            lifecycle::create_topic(&self.core, &r.name, new).await
+        let request = CreateTopicRequest {
+            name: name.to_string(),
+            segments: new.segments,
+            partitioner: new.partitioner.into(),
+        };
+        session.call(OnFirstUse(request), |r| async move {
+            lifecycle::create_topic(&self.core, &TopicName::parse(&r.0.name)?, new).await
         })
     }
 }
