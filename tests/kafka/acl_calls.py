@@ -11,7 +11,7 @@ from machine import TIMEOUT
 from schema_wire import Fields, Line
 
 TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = 2, 3, 4, 5
-ANY, LITERAL, PREFIXED, ALLOW = 1, 3, 4, 3
+ANY, LITERAL, PREFIXED, DENY, ALLOW = 1, 3, 4, 2, 3
 CONFIG_OF_BROKER, CONFIG_OF_GROUP = 4, 32
 ORDERS, INVOICES = "t.orders", "t.invoices"
 EVERY_ACL = {"ResourceTypeFilter": ANY, "PatternTypeFilter": ANY, "Operation": ANY, "PermissionType": ANY}

@@ -16,6 +16,7 @@ import pytest
 from acl_calls import (
     ALLOW,
     CLUSTER,
+    DENY,
     EVERY_ACL,
     GROUP,
     INVOICES,
@@ -53,6 +54,7 @@ class Acl(NamedTuple):
     pattern: int
     operation: int
     principal: str = f"User:{USER}"
+    permission: int = ALLOW
 
 
 @dataclass(frozen=True)
@@ -63,7 +65,7 @@ class Server:
     def acls(self) -> set[Acl]:
         resources = must(self.root, "DescribeAcls", EVERY_ACL)["Resources"]
         return {
-            Acl(one["ResourceType"], one["ResourceName"], one["PatternType"], acl["Operation"], acl["Principal"])
+            Acl(one["ResourceType"], one["ResourceName"], one["PatternType"], acl["Operation"], acl["Principal"], acl["PermissionType"])
             for one in resources
             for acl in one["Acls"]
         }
@@ -71,8 +73,8 @@ class Server:
     def replace_acls(self, acls: set[Acl]) -> None:
         """They must read back as they were written, also after they are written again."""
         must(self.root, "DeleteAcls", {"Filters": [EVERY_ACL]})
-        names = ("ResourceType", "ResourceName", "ResourcePatternType", "Operation", "Principal")
-        creations = [dict(zip(names, acl, strict=True), Host="*", PermissionType=ALLOW) for acl in sorted(acls)]
+        names = ("ResourceType", "ResourceName", "ResourcePatternType", "Operation", "Principal", "PermissionType")
+        creations = [dict(zip(names, acl, strict=True), Host="*") for acl in sorted(acls)]
         must(self.root, "CreateAcls", {"Creations": creations * 2})
 
     def verdicts(self, acls: set[Acl], names: Names) -> dict[str, object]:
@@ -133,9 +135,17 @@ def covering(names: Names, resource_type: int, operation: int, form: int) -> set
     return {Acl(resource_type, PREFIXES[resource_type], PREFIXED, operation) if form == 1 else Acl(resource_type, "*", LITERAL, operation)}
 
 
+def denying(acls: set[Acl]) -> set[Acl]:
+    return {acl._replace(permission=DENY) for acl in acls}
+
+
+def everything(names: Names) -> set[Acl]:
+    return {acl for kind in TYPES.values() for acl in covering(names, kind, ALL, 2)}
+
+
 def test_every_call_that_is_served_is_compared_and_allowed_by_all_operations(servers: tuple[Server, Server]) -> None:
     names = Names(next(ROUNDS))
-    verdicts = compare(servers, {acl for kind in TYPES.values() for acl in covering(names, kind, ALL, 2)}, names)
+    verdicts = compare(servers, everything(names), names)
     assert {call: verdict for call, verdict in verdicts.items() if isinstance(verdict, tuple) and verdict[0]} == {}
     compared = {call.split()[0] for call in verdicts} | UNCHECKED
     assert {definition(f"{kind}Request")["apiKey"] for kind in compared} == set(servers[1].root.versions)
@@ -148,17 +158,53 @@ def test_one_operation_allows_what_it_allows_on_kafka(servers: tuple[Server, Ser
     compare(servers, covering(names, TYPES[kind], operation, operation % 3), names)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_a_generated_set_gets_kafkas_verdicts(servers: tuple[Server, Server], seed: int) -> None:
-    names, draw, acls = Names(next(ROUNDS)), random.Random(seed), set()
-    for _ in range(draw.randint(3, 8)):
+@pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.parametrize("kind", TYPES)
+def test_one_denial_refuses_what_it_refuses_on_kafka(servers: tuple[Server, Server], kind: str, operation: int) -> None:
+    names = Names(next(ROUNDS))
+    compare(servers, everything(names) | denying(covering(names, TYPES[kind], operation, operation % 3)), names)
+
+
+def generated(names: Names, draw: random.Random, count: int) -> set[Acl]:
+    acls: set[Acl] = set()
+    for _ in range(count):
         kind, operation = draw.choice([TOPIC, GROUP, *TYPES.values()]), draw.choice([ALL, READ, READ, WRITE, WRITE, *OPERATIONS])
         principal = draw.choice([f"User:{USER}"] * 4 + ["User:*", "User:*", "User:CN=app,O=corp"])
         entries = sorted(covering(names, kind, operation, draw.randrange(3)))
         if kind != CLUSTER and draw.random() < 0.2:
             entries = [Acl(kind, PREFIXES[kind], LITERAL, operation), Acl(kind, "other.", PREFIXED, operation)]
         acls |= {acl._replace(principal=principal) for acl in entries if len(entries) == 1 or draw.random() < 0.8}
-    compare(servers, acls, names)
+    return acls
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_generated_set_gets_kafkas_verdicts(servers: tuple[Server, Server], seed: int) -> None:
+    names, draw = Names(next(ROUNDS)), random.Random(seed)
+    compare(servers, generated(names, draw, draw.randint(3, 8)), names)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_generated_set_with_denials_gets_kafkas_verdicts(servers: tuple[Server, Server], seed: int) -> None:
+    names, draw = Names(next(ROUNDS)), random.Random(seed)
+    wide = {acl for acl in sorted(everything(names)) if draw.random() < 0.5}
+    compare(servers, wide | generated(names, draw, draw.randint(3, 8)) | denying(generated(names, draw, draw.randint(1, 4))), names)
+
+
+@pytest.mark.parametrize(
+    ("allowed", "denied", "is_refused"),
+    [
+        ((ORDERS, LITERAL), (ORDERS, LITERAL), True),
+        (("t.o", PREFIXED), ("t.", PREFIXED), True),
+        (("t.", PREFIXED), ("t.o", PREFIXED), False),
+        (("*", LITERAL), ("*", LITERAL), True),
+    ],
+)
+@pytest.mark.parametrize("principal", [f"User:{USER}", "User:*"])
+def test_a_producer_id_needs_a_topic_that_is_not_denied(
+    servers: tuple[Server, Server], principal: str, allowed: tuple[str, int], denied: tuple[str, int], is_refused: bool
+) -> None:
+    acls = {Acl(TOPIC, *allowed, WRITE, principal), Acl(TOPIC, *denied, WRITE, permission=DENY)}
+    assert (compare(servers, acls, Names(next(ROUNDS)))["InitProducerId without an id"] != ([], [])) == is_refused
 
 
 def test_a_connect_worker_joins_its_group_with_read_on_that_group(servers: tuple[Server, Server]) -> None:

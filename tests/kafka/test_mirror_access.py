@@ -38,8 +38,8 @@ class Secured:
         return ["--bootstrap-server", self.with_sasl, *tls, *user]
 
 
-def acl(user: str, operation: str, kind: str, name: str, permission: str = "ALLOW") -> list[Any]:
-    return [kind, name, "LITERAL", f"User:{user}", "*", operation, permission]
+def acl(user: str, operation: str, kind: str, name: str, permission: str = "ALLOW", host: str = "*") -> list[Any]:
+    return [kind, name, "LITERAL", f"User:{user}", host, operation, permission]
 
 
 def add_acls(apache: Apache, *acls: list[Any]) -> None:
@@ -124,10 +124,11 @@ def test_a_mirror_logs_in_again_before_its_session_ends(mirror: Mirror, old: Sec
 
 
 def test_a_check_names_users_and_entries_and_what_its_user_cannot_see(mirror: Mirror, old: Secured, topic: str) -> None:
-    everyone = [acl("*", "READ", "TOPIC", topic), acl("outsider", "READ", "TOPIC", topic, "DENY")]
+    everyone = [acl("*", "READ", "TOPIC", topic), acl("outsider", "READ", "TOPIC", topic, "DENY", "192.0.2.1")]
     add_acls(old.apache, *everyone, acl("CN=shop", "WRITE", "TOPIC", topic), acl("shop", "WRITE", "TOPIC", f"{topic}-later"))
     problems = mirror.problems(*old.flags("PLAIN"), "--topics", f"{topic}*")
     assert "DENY" in problems[f"acl User:* on {topic}"] and "no topic matches" in problems[f"acl User:shop on {topic}-later"]
+    assert "host" in problems[f"acl DENY User:outsider on {topic}"]
     assert f"acl User:CN=shop on {topic}" not in problems and "user user:root" not in problems
     assert all("DescribeConfigs on the cluster" in problems[hidden] for hidden in ("config brokers", "quota *"))
 
@@ -150,26 +151,28 @@ def test_a_wrong_password_or_ca_creates_no_mirror(mirror: Mirror, old: Secured, 
 
 def test_acls_follow_and_a_denied_user_gains_nothing(mirror: Mirror, old: Secured, new: WithUsers, topic: str) -> None:
     reads, joins = acl("billing", "READ", "TOPIC", topic), acl("billing", "READ", "GROUP", "reader")
-    add_acls(old.apache, joins, acl("banned", "READ", "TOPIC", topic), acl("banned", "READ", "TOPIC", topic, "DENY"), reads)
+    limited, denial = acl("banned", "ALL", "TOPIC", topic), acl("banned", "READ", "TOPIC", topic, "DENY")
+    add_acls(old.apache, joins, limited, denial, reads)
     mirror.source.commit("billing", topic, {0: 2})
     flags = [*old.flags("SCRAM-SHA-512"), "--topics", topic]
     problems = mirror("check", *flags)["problems"]
-    assert any(problem["kind"] == "acl" and "DENY" in str(problem) for problem in problems), problems
+    assert not any(problem["kind"] == "acl" and "banned" in problem["name"] for problem in problems), problems
     assert any(problem["kind"] == "user" and "billing" in problem["name"] for problem in problems), problems
 
     for user in ("billing", "banned"):
         new.set_user(user, "as-before")
     mirror("create", *flags)
     mirror.compare(topic)
-    mirror.until(lambda: has_acl(new.kafka, reads) and has_acl(new.kafka, joins), "the ACLs are copied")
+    mirror.until(lambda: all(has_acl(new.kafka, one) for one in (reads, joins, limited)), "the ACLs are copied")
+    assert has_acl(new.kafka, denial)
     assert mirror("release", "billing")[0]["offset"] == 2
     assert Client(new.kafka, sasl("billing", "as-before")).read(topic) == mirror.source.read(topic)
 
     admin = admin_client(old.apache.kafka, sasl())
-    [deleted] = admin.delete_acls([AclBindingFilter(*reads)]).values()
-    deleted.result()
-    mirror.until(lambda: not has_acl(new.kafka, reads), "the ACL is removed")
-    assert not has_acl(new.kafka, acl("banned", "READ", "TOPIC", topic))
+    for deleted in admin.delete_acls([AclBindingFilter(*one) for one in (reads, limited, denial)]).values():
+        deleted.result()
+    mirror.until(lambda: not has_acl(new.kafka, denial), "the DENY entry is removed")
+    assert not has_acl(new.kafka, reads) and not has_acl(new.kafka, limited)
 
 
 def test_a_group_that_kafka_hides_holds_up_no_other_group(mirror: Mirror, old: Secured, topic: str) -> None:

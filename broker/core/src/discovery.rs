@@ -2,6 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use geminga_auth::AuthenticatedCaller;
 use geminga_base::errors::Refusal;
 use geminga_catalog::{AnnouncedTopics, Topic};
 use geminga_connections::{
@@ -11,9 +12,10 @@ use geminga_connections::{
 use geminga_metadata::Revision;
 use geminga_proto::{
     Feature,
+    access::{Action, Scope},
     names::{NamespaceName, TopicName},
     reason::Reason,
-    v1::{WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest},
+    v1::{TopicRef, WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest},
 };
 use tokio::{sync::Notify, time::sleep};
 
@@ -112,6 +114,7 @@ pub(crate) struct Watched {
     prefix: String,
     /// Topics created before this revision must be sent before the list is reported as complete.
     created_at: Revision,
+    caller: AuthenticatedCaller,
 }
 
 pub(crate) async fn open_topics(
@@ -135,7 +138,20 @@ pub(crate) async fn open_topics(
         }
         created_at => created_at?,
     };
-    Ok(Watched { namespace, prefix, created_at })
+    Ok(Watched { namespace, prefix, created_at, caller: connection.pass().caller.clone() })
+}
+
+/// Removes the topics that a DENY entry hides from the caller.
+fn drop_denied(shared: &SharedContext, caller: &AuthenticatedCaller, reply: &mut WatchTopicsReply) {
+    if !shared.authorizer.rights().kafka.has_denials() {
+        return;
+    }
+    let is_shown = |topic: &TopicRef| {
+        let is_hidden = |name| shared.authorizer.hides(caller, Action::Lookup, &Scope::Topic(name));
+        !TopicName::parse(&topic.name).is_ok_and(is_hidden)
+    };
+    reply.come.retain(is_shown);
+    reply.gone.retain(is_shown);
 }
 
 /// Sends changes of the topics until the client leaves, the stream is old, or the broker stops.
@@ -176,7 +192,8 @@ pub(crate) async fn follow_topics(
                 (pass, done, synced) = (None, Some(of), synced || complete);
             }
             if !step.is_empty() || news {
-                let reply = step.tell(&mut announced, synced);
+                let mut reply = step.tell(&mut announced, synced);
+                drop_denied(shared, &watched.caller, &mut reply);
                 let bytes = prost::Message::encoded_len(&reply);
                 outbox.push(reply, bytes);
             }

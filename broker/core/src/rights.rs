@@ -156,7 +156,8 @@ pub async fn set_kafka_entry(
         check_count(rights, Some(entry.namespace.tenant()), 1)?;
         Ok(vec![Op::put(entry.key(), value.encode_to_vec())])
     };
-    change(context, value.and(Some(by)), plan).await
+    let gives_rights = value.is_some() != entry.is_denial;
+    change(context, gives_rights.then_some(by), plan).await
 }
 
 /// On standby, the next copy would undo the change.
@@ -196,7 +197,7 @@ fn check_count(
     added: usize,
 ) -> Result<(), Refusal> {
     let count = rights.grants.iter().filter(|other| other.scope.tenant() == tenant).count();
-    let entries = rights.kafka.entries().filter(|(it, _)| Some(it.namespace.tenant()) == tenant);
+    let entries = rights.kafka.all_entries().filter(|it| Some(it.namespace.tenant()) == tenant);
     if count + entries.count() + added > GRANTS_PER_TENANT_MAX {
         return Err(Refusal::request(format!(
             "a tenant may have at most {GRANTS_PER_TENANT_MAX} grants and ACLs: use groups and prefixes"
@@ -317,7 +318,8 @@ pub async fn remove_grant(context: &BrokerContext, grant: &Grant) -> Result<bool
     .await
 }
 
-/// The principal's record is deleted last, and is kept if it blocks credentials from an issuer or a CA.
+/// The principal's record is deleted last, and is kept if it blocks credentials from an issuer or a CA. Its DENY entries stay, as on
+/// Kafka, since the name may still have the rights of a group or of `User:*`.
 pub async fn delete_principal(context: &BrokerContext, name: &Principal) -> Result<bool, Refusal> {
     let plan = |rights: &AccessRights| {
         let bars = |stored: &&PrincipalValue| {
@@ -346,10 +348,10 @@ pub async fn clear_tenant(context: &BrokerContext, tenant: &TenantName) -> Resul
     let plan = |rights: &AccessRights| -> Vec<Op> {
         let grants = rights.grants.iter().filter(|grant| grant.scope.tenant() == Some(tenant));
         let users = rights.principals.keys().filter(|name| name.tenant() == Some(tenant.as_str()));
-        let entries = rights.kafka.entries().filter(|(it, _)| it.namespace.tenant() == tenant);
+        let entries = rights.kafka.all_entries().filter(|it| it.namespace.tenant() == tenant);
         let keys = grants
             .map(keys::grant)
-            .chain(entries.map(|(entry, _)| entry.key()))
+            .chain(entries.map(KafkaEntry::key))
             .chain(permission_keys(rights, &|_, of| of.tenant() == tenant))
             .chain(users.map(keys::principal));
         keys.map(Op::Delete).take(DELETES_AT_ONCE).collect()

@@ -114,6 +114,25 @@ impl CoreAccess {
         self.0.shared.authorizer.check(caller.0, needs)
     }
 
+    /// Checks that no DENY entry refuses an action on the resources that a permission on something else reaches.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is audited.
+    pub fn check_denials(
+        &self,
+        caller: ExtensionCaller<'_>,
+        action: Action,
+        scopes: &mut dyn Iterator<Item = Scope>,
+    ) -> Result<(), Refusal> {
+        self.0.shared.authorizer.check_denials(caller.0, action, scopes)
+    }
+
+    /// Whether a DENY entry refuses a permission, or would if grants were enforced. Nothing is counted or audited.
+    #[must_use]
+    pub fn denies(&self, caller: ExtensionCaller<'_>, (action, scope): &(Action, Scope)) -> bool {
+        self.0.shared.authorizer.denies(&caller.0.caller, *action, scope)
+    }
+
     /// Whether a caller has a permission, or would have it if grants were enforced. Nothing is counted or audited.
     #[must_use]
     pub fn has(&self, caller: ExtensionCaller<'_>, (action, scope): &(Action, Scope)) -> bool {

@@ -35,7 +35,7 @@ impl Session {
         self.shared.authorizer.may(self.connection.pass(), action, scope)
     }
 
-    /// The scopes within which the caller may do this.
+    /// The scopes within which the caller may do this, except where a DENY entry [hides](Self::hides) a part.
     #[must_use]
     pub fn scopes(&self, action: Action) -> Vec<Scope> {
         self.shared.authorizer.scopes(&self.connection.pass().caller, action)
@@ -47,7 +47,7 @@ impl Session {
         !self.scopes(action).is_empty()
     }
 
-    /// False if a grant reserves the group for others. The action still needs its permission on each topic.
+    /// False if a grant reserves the group for others, or an entry denies it. The action still needs its permission on each topic.
     #[must_use]
     pub fn may_use_group(
         &self,
@@ -60,6 +60,9 @@ impl Session {
             ResourceKind::Group,
             Pattern::of_request(name.as_str()),
         );
+        if self.hides(action, &scope) {
+            return false;
+        }
         let is_named = |own: &Scope| matches!(own, Scope::Subscription(topic, its) if its == name && topic.namespace() == namespace);
         self.config().auth.mode != BrokerAuthMode::On
             || self

@@ -5,7 +5,10 @@ use geminga_auth::{
     kafka_acl::{KafkaCaller, KafkaResource},
 };
 use geminga_base::{config::BrokerAuthMode, errors::Refusal};
-use geminga_proto::{access::Principal, names::NamespaceName};
+use geminga_proto::{
+    access::{Action, Principal, Scope},
+    names::NamespaceName,
+};
 
 use super::Session;
 
@@ -29,6 +32,29 @@ impl Session {
         self.shared.authorizer.kafka_allows(&self.connection.pass().caller, resource, operation)
     }
 
+    /// Whether a DENY entry refuses the caller an operation. Nothing is counted or audited.
+    #[must_use]
+    pub fn kafka_denies(&self, resource: KafkaResource<'_>, operation: i8) -> bool {
+        self.config().auth.mode == BrokerAuthMode::On
+            && self.shared.authorizer.kafka_denies(
+                &self.connection.pass().caller,
+                resource,
+                operation,
+            )
+    }
+
+    /// Whether a DENY entry takes this out of what a permission on a wider scope shows. Nothing is counted or audited.
+    #[must_use]
+    pub fn hides(&self, action: Action, scope: &Scope) -> bool {
+        self.shared.authorizer.hides(&self.connection.pass().caller, action, scope)
+    }
+
+    /// The session for a call in which Kafka checks Describe. None if that makes no difference.
+    #[must_use]
+    pub fn describing(&self) -> Option<Self> {
+        Some(self.with_pass(self.shared.authorizer.describing(self.connection.pass())?))
+    }
+
     /// Whether the caller may do nothing but what its entries allow.
     #[must_use]
     pub fn has_only_kafka_acls(&self) -> bool {
@@ -36,7 +62,8 @@ impl Session {
             && self.shared.authorizer.has_only_kafka_acls(&self.connection.pass().caller)
     }
 
-    /// Refuses a caller that has neither an entry for the operation nor any native grant. Each step still checks for itself.
+    /// Refuses a caller that is denied the operation, or has neither an entry for it nor any native grant. Each step still checks
+    /// for itself.
     ///
     /// # Errors
     /// PERMISSION_DENIED, which is counted and audited.

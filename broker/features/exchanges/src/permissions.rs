@@ -142,6 +142,11 @@ impl Permissions<'_> {
         own_refuses: Option<bool>,
     ) -> Vec<Permission> {
         let reads = self.on(Action::Consume, source);
+        // Otherwise a binding would be a way around a DENY entry.
+        let feeds = self.on_topic(Action::Publish, destination);
+        if self.core.denies(self.caller, &feeds) {
+            return vec![reads, feeds];
+        }
         match (self.by_name(Action::Publish, destination), own_refuses) {
             (Some(writes), _) => vec![reads, writes],
             (None, None) => vec![reads, self.on_topic(Action::Configure, destination)],

@@ -210,5 +210,19 @@ pub(crate) fn check_publish(
         },
         _ => vec![permissions.publish_to_exchange(exchange)],
     };
-    shared.core.check(caller, &Needs(needs))
+    shared.core.check(caller, &Needs(needs))?;
+    check_denials(shared, caller, queues)
+}
+
+/// A DENY entry on a queue's topic also holds for a message that an exchange routes there.
+///
+/// # Errors
+/// PERMISSION_DENIED.
+pub(crate) fn check_denials(
+    shared: &SharedContext,
+    caller: ExtensionCaller<'_>,
+    queues: &[Arc<Destination>],
+) -> Result<(), Refusal> {
+    let mut topics = queues.iter().map(|queue| Scope::Topic(queue.topic.clone()));
+    shared.core.check_denials(caller, Action::Publish, &mut topics)
 }

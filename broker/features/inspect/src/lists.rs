@@ -40,7 +40,8 @@ pub(crate) async fn topics(
     let (snapshot, scopes) = snapshot_for(context, connection).await?;
     let matches = |row: &TopicRow| row.shown.name.contains(&request.contains);
     let scope = |row: &TopicRow| Scope::Topic((*row.name).clone());
-    let found = visible(&scopes, &snapshot.topics, matches, scope).await;
+    let mut found = visible(&scopes, &snapshot.topics, matches, scope).await;
+    drop_denied(&context.core, connection, &mut found, scope);
     let mut sum = TopicActivity::default();
     for TopicRow { shown, .. } in &found {
         sum.segments += shown.segments;
@@ -97,7 +98,8 @@ pub(crate) async fn lag(
         has_text && is(&request.topic, &shown.topic) && is(&request.subscription, &shown.name)
     };
     let scope = |row: &LagRow| Scope::Subscription((*row.topic).clone(), row.name.clone());
-    let found = visible(&scopes, &snapshot.subscriptions, matches, scope).await;
+    let mut found = visible(&scopes, &snapshot.subscriptions, matches, scope).await;
+    drop_denied(&context.core, connection, &mut found, scope);
     let weight = |LagRow { shown, .. }: &LagRow| match (order, shown.lag.unwrap_or_default()) {
         (LagOrder::Unspecified, _) => 0,
         (LagOrder::Messages, lag) => lag.messages.saturating_sub(lag.delayed_messages),
@@ -122,12 +124,16 @@ pub(crate) async fn lag(
         courses = snapshots.courses(context, &page, &snapshot.silent_brokers, times).await;
     }
     let mut courses = courses.into_iter();
-    let readable = context.core.authorizer.scopes(&connection.pass().caller, Action::Consume);
+    let (authorizer, caller) = (&context.core.authorizer, &connection.pass().caller);
+    let readable = authorizer.scopes(caller, Action::Consume);
     let shown = |row: &LagRow| {
         let mut shown =
             SubscriptionLag { course: courses.next().unwrap_or_default(), ..row.shown.clone() };
         if let Some(stuck) = &mut shown.stuck {
-            describe_stuck(stuck, readable.iter().any(|granted| granted.contains(&scope(row))));
+            let its = scope(row);
+            let may_consume = readable.iter().any(|granted| granted.contains(&its))
+                && !authorizer.hides(caller, Action::Consume, &its);
+            describe_stuck(stuck, may_consume);
         }
         shown
     };
@@ -187,6 +193,19 @@ async fn snapshot_for(
         return Ok((Arc::default(), scopes));
     }
     Ok((context.snapshots.current(context).await?, scopes))
+}
+
+/// Removes the rows that a DENY entry takes out of the caller's scopes.
+pub(crate) fn drop_denied<R>(
+    context: &BrokerContext,
+    connection: &Connection,
+    rows: &mut Vec<&R>,
+    scope: impl Fn(&R) -> Scope,
+) {
+    let (authorizer, caller) = (&context.authorizer, &connection.pass().caller);
+    if authorizer.rights().kafka.has_denials() {
+        rows.retain(|row| !authorizer.hides(caller, Action::Describe, &scope(row)));
+    }
 }
 
 /// The rows that match, within these scopes (S17).

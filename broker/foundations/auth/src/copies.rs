@@ -7,12 +7,12 @@ use geminga_proto::{
     access::{Grant, Principal, Role, Scope},
     internal::v1::catalog_page::Item,
     names::NamespaceName,
-    storage::v1::{GrantValue, PrincipalValue},
+    storage::v1::{GrantValue, KafkaAclValue, PrincipalValue},
 };
 use prost::Message;
 
 use crate::amqp_permissions::has_tenant_wide_tag;
-use crate::{AccessRights, FORMAT};
+use crate::{AccessRights, FORMAT, kafka_acl::KafkaEntry};
 
 /// The item with the source's cluster id. The others have their keys in the store.
 const CLUSTER_KEY: &str = "cluster";
@@ -63,6 +63,8 @@ pub fn export(rights: &AccessRights, namespaces: &[NamespaceName], cluster_id: &
             names.insert(&entry.principal);
         }
     }
+    let denials = rights.kafka.denials().filter(|(it, _)| namespaces.contains(&it.namespace));
+    items.extend(denials.map(|(entry, value)| item(entry.key(), value.encode_to_vec())));
     // A group's grant does not name its members, so their lockouts come too.
     let groups = names.iter().filter(|name| name.is_group());
     let issuers: BTreeSet<_> = groups.map(|name| name.issuer()).collect();
@@ -122,9 +124,13 @@ impl<'a> AccessImport<'a> {
         Some(Self { source, source_id, own_id, admins, namespaces })
     }
 
-    /// The writes that are still missing. They give no right outside the namespaces, whatever the source has sent.
+    /// The writes that are still missing. They give no right outside the namespaces, whatever the source has sent. They may take
+    /// several commits, so a DENY entry comes before the rights that it limits, and goes after them.
     pub fn plan(&self, local: &AccessRights) -> AccessImportPlan {
         let (mut plan, exported) = (AccessImportPlan::default(), self.holders(&self.source));
+        let added = self.denials_beyond(&self.source, local);
+        plan.changes
+            .extend(added.map(|(entry, value)| Op::put(entry.key(), value.encode_to_vec())));
         let mut names = self.holders(local);
         names.extend(exported.iter().copied().chain(self.source.principals.keys()));
         let copies =
@@ -178,7 +184,20 @@ impl<'a> AccessImport<'a> {
                 }
             }
         }
+        let removed = self.denials_beyond(local, &self.source);
+        plan.changes.extend(removed.map(|(entry, _)| Op::Delete(entry.key())));
         plan
+    }
+
+    /// The DENY entries within the namespaces that `other` lacks.
+    fn denials_beyond<'r>(
+        &'r self,
+        rights: &'r AccessRights,
+        other: &'r AccessRights,
+    ) -> impl Iterator<Item = (&'r KafkaEntry, &'r KafkaAclValue)> {
+        rights.kafka.denials().filter(move |(entry, _)| {
+            self.namespaces.contains(&entry.namespace) && other.kafka.get(entry).is_none()
+        })
     }
 
     fn plan_kafka_entries(
@@ -461,6 +480,22 @@ mod tests {
         east.1.set(&entry, None);
         west.follow(&east);
         assert_eq!((west.1.kafka.entries().count(), west.tokens().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_denial_comes_before_the_grants_that_it_limits_and_goes_after_them() {
+        let (mut east, mut west) = (Side::new("e", &["user:a view a/b"]), Side::new("w", &[]));
+        let denial = Key("access/kafka/user%3az/a%2fb/deny.2.3.3.t".into());
+        east.1.set(&denial, Some(&[0x08, 1]));
+        let planned = |from: &Side, to: &Side| -> Vec<bool> {
+            let namespaces = [NamespaceName::parse("a/b").unwrap()];
+            let items = export(&from.1, &namespaces, from.0);
+            let plan = AccessImport::new(&items, &namespaces, to.0, &[][..]).unwrap().plan(&to.1);
+            plan.changes.iter().map(|change| *change.key() == denial).collect()
+        };
+        assert_eq!(planned(&east, &west), [true, false]);
+        west.follow(&east);
+        assert_eq!(planned(&Side::new("e", &[]), &west), [false, true]);
     }
 
     #[test]

@@ -322,8 +322,12 @@ fn presalted(hash: ScramHash, new: &NewCredential) -> Result<SaltedKeys, Refusal
         )));
     }
     let salt = Salt { salt: new.salt.clone(), iterations: new.iterations };
-    Ok(SaltedKeys {
-        salt: Some(salt),
-        keys: hash.keys_of_salted(&decoded(new, hash.bytes())?).into(),
-    })
+    let mut salted = BASE64_STANDARD
+        .decode(&new.secret)
+        .map_err(|_| Refusal::request("the salted password must be in base64"))?;
+    // Kafka stores one of any length. HMAC pads its key with zeros and hashes a long one, so it is marked: no password matches it.
+    if salted.len() != hash.bytes() {
+        salted = hash.hmac(&salted, b"Wrong Length");
+    }
+    Ok(SaltedKeys { salt: Some(salt), keys: hash.keys_of_salted(&salted).into() })
 }

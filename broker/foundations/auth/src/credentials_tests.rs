@@ -122,6 +122,20 @@ fn a_password_from_kafka_replaces_all_but_that_of_the_other_mechanism_and_keeps_
 }
 
 #[test]
+fn a_salted_password_of_another_length_is_stored_and_matches_no_password() {
+    let (mut right, iterations) = (vec![0; 32], std::num::NonZeroU32::new(4_096).unwrap());
+    let algorithm = aws_lc_rs::pbkdf2::PBKDF2_HMAC_SHA256;
+    aws_lc_rs::pbkdf2::derive(algorithm, iterations, b"theirs", b"secret", &mut right);
+    // HMAC takes a key and the same key with a zero after it for one.
+    let padded = [&right[..], &[0]].concat();
+    for (salted, matches) in [(&right[..], true), (&right[..18], false), (&padded[..], false)] {
+        let user = with(presalted(Kind::ScramSha256, salted, 4_096));
+        assert_eq!(passes(&user, "secret"), [matches, matches, false]);
+        assert_eq!(describe(&ann(), &user)[0].scram_sha_256_iterations, 4_096);
+    }
+}
+
+#[test]
 fn a_secret_key_is_encrypted_for_its_user_and_moves_to_the_first_key() {
     let new = NewCredential::new(Kind::SecretKey, "readable");
     let user = set(&with(password("word")), new.clone(), false).unwrap();
@@ -153,7 +167,6 @@ fn unusable_void_and_too_many_credentials_are_refused() {
         (password("ninth"), "at most 8"),
         (NewCredential { kind: 99, ..password("x") }, "kind"),
         (NewCredential::new(Kind::RabbitmqMd5, "AAAA"), "20 bytes"),
-        (presalted(Kind::ScramSha512, &[1; 32], 4_096), "64 bytes"),
         (presalted(Kind::ScramSha256, &[1; 32], u32::MAX), "iterations"),
     ] {
         assert!(set(&user, new, true).unwrap_err().contains(why), "{why}");

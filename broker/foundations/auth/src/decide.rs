@@ -53,15 +53,18 @@ impl Authorizer {
             Action::Serve => (name.is_broker() || self.has_unauthenticated_brokers())
                 .then_some(AllowReason::Broker),
             _ if !name.can_have_rights_on(scope) => None,
-            _ if name.is_local_admin()
-                || caller.names().any(|name| self.config.admins.contains(name)) =>
-            {
-                Some(AllowReason::Settings)
-            }
+            _ if self.is_admin_by_settings(caller) => Some(AllowReason::Settings),
             _ => {
                 let rights = self.rights();
-                let by_grant = || rights.allowing(caller, action, scope).map(AllowReason::Grant);
-                rights.by_kafka_operation(caller, action, scope).or_else(by_grant)
+                let by_entry = rights.by_kafka_operation(caller, action, scope);
+                // Kafka's own verdict has taken the DENY entries into account.
+                if !matches!(by_entry, Some(AllowReason::KafkaAcl))
+                    && rights.denies(caller, action, scope)
+                {
+                    drop(rights);
+                    return Err(self.denied(caller, action, scope));
+                }
+                by_entry.or_else(|| rights.allowing(caller, action, scope).map(AllowReason::Grant))
             }
         };
         let allowed = allowed.or_else(|| self.by_kafka_acl(caller, action, scope));
@@ -98,6 +101,11 @@ impl Authorizer {
         })
     }
 
+    pub(crate) fn is_admin_by_settings(&self, caller: &AuthenticatedCaller) -> bool {
+        caller.principal.is_local_admin()
+            || caller.names().any(|name| self.config.admins.contains(name))
+    }
+
     /// Whether a grant gives the caller exactly this role on the scope.
     fn has_role(&self, caller: &AuthenticatedCaller, role: Role, scope: &Scope) -> bool {
         self.stands(caller).is_ok()
@@ -105,7 +113,7 @@ impl Authorizer {
             && self.rights().held_by(caller).any(|it| it.role == role && it.scope.contains(scope))
     }
 
-    /// The scopes within which a caller may do this.
+    /// The scopes within which a caller may do this, except where a DENY entry [hides](Self::hides) a part.
     pub fn scopes(&self, caller: &AuthenticatedCaller, action: Action) -> Vec<Scope> {
         if self.mode() != BrokerAuthMode::On || self.decide(caller, action, &Scope::Cluster).is_ok()
         {
@@ -119,7 +127,11 @@ impl Authorizer {
             .held_by(caller)
             .filter(|grant| grant.role.has(action) && !grant.scope.is_reservable())
             .filter(|grant| !rights.rabbitmq.is_only_for_replies(grant));
-        grants.map(|grant| grant.scope.clone()).chain(rights.kafka_scopes(caller, action)).collect()
+        let all =
+            grants.map(|grant| grant.scope.clone()).chain(rights.kafka_scopes(caller, action));
+        // The scopes of a lookup also show where a client belongs, which no DENY entry changes.
+        all.filter(|scope| action == Action::Lookup || !rights.denies(caller, action, scope))
+            .collect()
     }
 
     /// The permission to check for a request that needs one of these actions on anything in a namespace: one that the caller has,
@@ -136,8 +148,10 @@ impl Authorizer {
             .filter(|grant| !grant.scope.is_amqp() && !grant.scope.is_reservable());
         let of_amqp = rights.held_by(caller).filter(|grant| grant.scope.is_amqp());
         let held = of_topics.chain(of_amqp).find_map(|grant| {
-            let action = actions.iter().find(|action| grant.role.has(**action))?;
             let scope = if grant.scope.contains(&whole) { &whole } else { &grant.scope };
+            let is_held =
+                |action: Action| grant.role.has(action) && !rights.denies(caller, action, scope);
+            let action = actions.iter().find(|action| is_held(**action))?;
             whole.contains(scope).then(|| (*action, scope.clone()))
         });
         held.unwrap_or((actions[0], whole))
@@ -266,12 +280,19 @@ impl Authorizer {
         needs: &[(Action, Scope)],
     ) -> Result<(), Refusal> {
         let is_by_role = request.also_allowed_by().is_some_and(|role| {
-            needs.iter().all(|(_, scope)| self.has_role(&pass.caller, role, scope))
+            needs.iter().all(|(action, scope)| {
+                self.has_role(&pass.caller, role, scope)
+                    && !self.denies(&pass.caller, *action, scope)
+            })
         });
         if is_by_role { Ok(()) } else { self.check_all(pass, needs) }
     }
 
-    fn check_all(&self, pass: &AuthContext, needs: &[(Action, Scope)]) -> Result<(), Refusal> {
+    pub(crate) fn check_all(
+        &self,
+        pass: &AuthContext,
+        needs: &[(Action, Scope)],
+    ) -> Result<(), Refusal> {
         for (action, scope) in needs {
             let is_enforced = self.mode() == BrokerAuthMode::On || *action == Action::Serve;
             // A dead letter was authorized on the broker that created it.

@@ -331,6 +331,7 @@ impl Authorizer {
             **name == caller.principal
                 || self.config.admins.contains(name)
                 || rights.has_rights(name)
+                || rights.kafka.has_denials_of(name)
         };
         let (now, later): (Vec<_>, Vec<_>) = caller.names().partition(matters);
         now.into_iter()

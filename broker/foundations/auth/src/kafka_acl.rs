@@ -3,9 +3,11 @@
 //!
 //! - this file: the entries that are accepted, and their stored forms. Pure;
 //! - `entries`: Kafka's authorizer. Pure;
-//! - `callers`: its part in the decisions about a Kafka client.
+//! - `callers`: its part in the decisions about a Kafka client;
+//! - `denials`: the effect of DENY entries, in every protocol.
 
 mod callers;
+mod denials;
 mod entries;
 #[cfg(test)]
 mod tests;
@@ -59,6 +61,8 @@ pub const IDEMPOTENT_WRITE: i8 = 12;
 /// The last operation that Kafka knows.
 const TWO_PHASE_COMMIT: i8 = 15;
 /// A permission type.
+pub const DENY: i8 = 2;
+/// A permission type.
 pub const ALLOW: i8 = 3;
 /// In a filter, for the resource type, pattern type, operation and permission type.
 pub const ANY: i8 = 1;
@@ -70,6 +74,8 @@ pub const ANONYMOUS: &str = "User:ANONYMOUS";
 pub const EVERYONE: &str = "User:*";
 /// The only name of the resource type [`CLUSTER`].
 const CLUSTER_NAME: &str = "kafka-cluster";
+/// Begins the alias under which Kafka's clients see a dead-letter topic.
+pub const ALIAS_PREFIX: &str = "__dlq.";
 
 /// A principal as Kafka's ACL entries name it.
 #[must_use]
@@ -179,6 +185,15 @@ pub enum StoredKafkaAcl {
     Grant(Grant),
     /// The core stores it as a grant if it can, and otherwise as it is.
     Entry(KafkaAcl),
+    /// A DENY entry.
+    Denial(KafkaAcl),
+}
+
+impl StoredKafkaAcl {
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Denial(_))
+    }
 }
 
 /// Accepts an entry only if it will mean what it means on Kafka, and reads back exactly as it was given.
@@ -191,24 +206,28 @@ pub fn to_stored(
     host: &str,
     namespace: &NamespaceName,
 ) -> Result<StoredKafkaAcl, String> {
-    if permission_type != ALLOW {
-        return Err("grants cannot deny: allow only what the principal needs".to_owned());
+    if ![ALLOW, DENY].contains(&permission_type) {
+        return Err("the permission type must be ALLOW or DENY".to_owned());
     }
     if host != WILDCARD {
-        return Err("grants apply to every host: use the host *".to_owned());
+        return Err("entries apply to every host: use the host *".to_owned());
     }
     if ![LITERAL, PREFIXED].contains(&(acl.pattern_type as i8)) {
         return Err("the pattern type must be LITERAL or PREFIXED".to_owned());
     }
     let principal = principal(&acl.principal)?;
     let role = TOPIC_ROLES.iter().find(|row| row.0 == acl.operation as i8).map(|row| row.1);
-    let role = role.filter(|_| acl.principal != EVERYONE);
+    let is_denial = permission_type == DENY;
+    let role = role.filter(|_| acl.principal != EVERYONE && !is_denial);
     let stored = match (acl.resource_type as i8, acl.operation as i8, role) {
         (TOPIC, _, Some(role)) => StoredKafkaAcl::Grant(grant(acl, &principal, role, namespace)?),
         (TOPIC, ..) if acl.resource_name.contains('/') => {
             return Err(
                 "this entry takes only short topic names: log in as USER@TENANT/NAMESPACE".into()
             );
+        }
+        (TOPIC, ..) if is_denial && acl.resource_name.starts_with(ALIAS_PREFIX) => {
+            return Err("name a dead-letter topic by its own name, not by its alias".into());
         }
         (CLUSTER, ..) if acl.resource_name != CLUSTER_NAME => {
             return Err(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
@@ -220,7 +239,11 @@ pub fn to_stored(
             if !(1..=NAME_BYTES_MAX).contains(&acl.resource_name.len()) {
                 return Err(format!("the resource name must have 1 to {NAME_BYTES_MAX} bytes"));
             }
-            StoredKafkaAcl::Entry(acl.clone())
+            if is_denial {
+                StoredKafkaAcl::Denial(acl.clone())
+            } else {
+                StoredKafkaAcl::Entry(acl.clone())
+            }
         }
         _ => {
             return Err(
@@ -262,7 +285,9 @@ fn grant(
 pub fn to_entry(stored: &StoredKafkaAcl, namespace: &NamespaceName) -> Option<KafkaAcl> {
     let grant = match stored {
         StoredKafkaAcl::Grant(grant) => grant,
-        StoredKafkaAcl::Entry(acl) => return Some(KafkaAcl { is_enforced: false, ..acl.clone() }),
+        StoredKafkaAcl::Entry(acl) | StoredKafkaAcl::Denial(acl) => {
+            return Some(KafkaAcl { is_enforced: false, ..acl.clone() });
+        }
     };
     let (of, name, pattern_type) = match &grant.scope {
         Scope::Namespace(of) => (of, WILDCARD, LITERAL),

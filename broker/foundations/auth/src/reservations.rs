@@ -59,6 +59,9 @@ impl Authorizer {
         acls: &[KafkaAcl],
     ) -> Result<(), Refusal> {
         let scope = Scope::Matching(namespace.clone(), kind, Pattern::of_request(&escape(name)));
+        if kind == ResourceKind::Transaction && self.denies(caller, Action::Publish, &scope) {
+            return Err(self.denied(caller, Action::Publish, &scope));
+        }
         let is_open = {
             let (rights, entries) =
                 (self.rights(), || acls.iter().filter(|acl| allows(acl, kind, name)));

@@ -247,6 +247,7 @@ pub struct DeleteRecords {
 pub struct SetKafkaAcl {
     pub namespace: String,
     pub acl: geminga_proto::storage::v1::KafkaAcl,
+    pub is_denial: bool,
     pub is_wanted: bool,
 }
 
@@ -259,10 +260,10 @@ impl RequiresPermissions for SetKafkaAcl {
         true
     }
 
-    /// An entry for `anonymous` lets unauthenticated clients connect, as a grant does.
+    /// An ALLOW entry for `anonymous` lets unauthenticated clients connect, as a grant does.
     fn needs(&self) -> Result<Vec<(Action, Scope)>, Refusal> {
         let is_anonymous = self.acl.principal == crate::kafka_acl::ANONYMOUS;
-        Ok(granting(namespace(&self.namespace)?, self.is_wanted && is_anonymous))
+        Ok(granting(namespace(&self.namespace)?, self.is_wanted && is_anonymous && !self.is_denial))
     }
 }
 

@@ -359,7 +359,8 @@ pub(crate) async fn explain(
     // A handler's error may quote its message (S1).
     let its = Scope::Subscription(topic.name.clone(), subscription.name.clone());
     let readable = shared.authorizer.scopes(&connection.pass().caller, Action::Consume);
-    let may_consume = readable.iter().any(|scope| scope.contains(&its));
+    let may_consume = readable.iter().any(|scope| scope.contains(&its))
+        && !shared.authorizer.hides(&connection.pass().caller, Action::Consume, &its);
     for segment in &mut segments {
         if !may_consume {
             segment.held.iter_mut().for_each(|held| held.last_error.clear());

@@ -6,7 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
-use geminga_auth::{AuditedChange, EndForeignTransaction, Needs, scope_or_cluster};
+use geminga_auth::{
+    AuditedChange, EndForeignTransaction, Needs, kafka_acl::KafkaResource, scope_or_cluster,
+};
 use geminga_base::{config::BrokerAuthMode, errors::Refusal};
 use geminga_catalog::{PolicyLimit, bad_token};
 use geminga_core::{BoxedCall, ProducerIds, Session, page, spans};
@@ -748,8 +750,16 @@ impl Transactions {
                 // The transaction may hold this subscription up.
                 (Scope::Subscription(of, _), Scope::Topic(topic)) => of == topic,
                 _ => own.contains(&scope),
-            })
+            }) && !session.hides(Action::Lookup, &scope)
         };
+        if !shown.transactional_id.is_empty()
+            && let Ok(namespace) = NamespaceName::parse(&shown.namespace)
+        {
+            let id = KafkaResource::TransactionalId(&shown.transactional_id).scope(&namespace);
+            if session.hides(Action::Describe, &id) {
+                return Ok(None);
+            }
+        }
         let is_visible = is_own
             || may_see(
                 NamespaceName::parse(&shown.namespace).map_or(Scope::Cluster, Scope::Namespace),

@@ -22,8 +22,41 @@ pub(super) fn group_operation(kind: Kind) -> i8 {
     }
 }
 
+/// Whether Kafka may check Describe for a request. The others need another operation, which a DENY of Describe leaves alone.
+fn checks_describe(kind: Kind) -> bool {
+    !matches!(
+        kind,
+        Kind::Produce
+            | Kind::Fetch
+            | Kind::DeleteRecords
+            | Kind::DescribeProducers
+            | Kind::InitProducerId
+            | Kind::AddPartitionsToTxn
+            | Kind::AddOffsetsToTxn
+            | Kind::EndTxn
+            | Kind::TxnOffsetCommit
+            | Kind::JoinGroup
+            | Kind::SyncGroup
+            | Kind::Heartbeat
+            | Kind::LeaveGroup
+            | Kind::OffsetCommit
+            | Kind::OffsetDelete
+            | Kind::DeleteGroups
+            | Kind::ShareFetch
+            | Kind::ShareAcknowledge
+            | Kind::AlterShareGroupOffsets
+            | Kind::DeleteShareGroupOffsets
+    )
+}
+
 impl Client {
-    /// Refuses a client that has neither an entry for the operation nor any native grant.
+    /// The client for a request of this kind, if it differs.
+    pub(super) fn for_kind(&self, kind: Kind) -> Option<Box<Self>> {
+        let session = checks_describe(kind).then(|| self.session.describing())??;
+        Some(Box::new(Self { session, ..self.clone() }))
+    }
+
+    /// Refuses a client that is denied the operation, or has neither an entry for it nor any native grant.
     pub(super) fn check_acl(
         &self,
         resource: KafkaResource<'_>,

@@ -84,7 +84,8 @@ impl Client {
         }
         let has_grants = !self.session.has_only_kafka_acls();
         let allowed = operations.iter().filter(|(operation, action)| {
-            self.session.kafka_allows(resource, *operation) || (has_grants && may(*action))
+            self.session.kafka_allows(resource, *operation)
+                || (has_grants && may(*action) && !self.session.kafka_denies(resource, *operation))
         });
         allowed.map(|(operation, _)| 1 << operation).sum()
     }

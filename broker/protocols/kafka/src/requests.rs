@@ -38,7 +38,11 @@ pub(super) fn answer<'a>(
     // A future of its own for each kind: one for all would be as large as the largest.
     macro_rules! by {
         ($handler:path $(, $more:expr)*) => {
-            Box::pin(async move { Ok(kind.encode(&$handler(client, kind.decode(body, version)? $(, $more)*).await, version).into()) })
+            Box::pin(async move {
+                let own = client.for_kind(kind);
+                let client = own.as_deref().unwrap_or(client);
+                Ok(kind.encode(&$handler(client, kind.decode(body, version)? $(, $more)*).await, version).into())
+            })
         };
     }
     match kind {

@@ -11,6 +11,7 @@ mod compaction;
 pub(crate) mod configs;
 mod conversions;
 mod data;
+mod denials;
 mod epochs;
 pub(crate) mod front;
 pub(crate) mod groups;

@@ -348,13 +348,10 @@ async fn the_role_autocreate_creates_a_topic_only_by_using_it_and_that_is_audite
     let outside = wire.open(&producer(2, "persistent://public/default/u")).await;
     assert_eq!(code(outside), ServerError::AuthorizationError);
 
-    let request = geminga_proto::admin::v1::CreateTopicRequest {
-        name: "public/default/t2".into(),
-        segments: 1,
-        partitioner: 0,
-    };
+    let request =
+        CreateTopicRequest { name: "public/default/t2".into(), segments: 1, partitioner: 0 };
     let created = cluster.showing(&token).await.admin().create_topic(request).await;
-    assert_eq!(crate::harness::refused(created), geminga_proto::reason::Reason::PermissionDenied);
+    assert_eq!(crate::harness::refused(created), Reason::PermissionDenied);
 
     let text = std::fs::read_to_string(audit.path()).expect("written");
     let lines =

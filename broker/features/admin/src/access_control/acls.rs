@@ -1,7 +1,7 @@
 //! Access control lists: the grants that a caller administers, and Kafka's entries that have no equivalent grant.
 
 use geminga_auth::{
-    FORMAT, SetKafkaAcl,
+    AuthContext, FORMAT, SetKafkaAcl,
     kafka_acl::{CLUSTER, GROUP, KafkaEntry, StoredKafkaAcl, grant_of, reserves},
 };
 use geminga_base::errors::Refusal;
@@ -25,6 +25,7 @@ const NOT_UPGRADED: &str = "this ACL cannot be stored until every node is upgrad
 
 impl AccessControl {
     /// The grants within all scopes that the caller administers, and the other entries of `namespace` if the caller administers that.
+    /// The DENY entries come last.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -33,27 +34,32 @@ impl AccessControl {
         &self,
         session: &Session,
         namespace: &NamespaceName,
-    ) -> Result<(Vec<Grant>, Vec<KafkaAcl>), Refusal> {
+    ) -> Result<Vec<StoredKafkaAcl>, Refusal> {
         let shared = &self.core;
         let _turn = session.connection.tenant().take(ResourcePool::Calls, 1).await;
         rights::current(shared).await?;
-        let entries = match session.may(Action::Grant, &Scope::Namespace(namespace.clone())) {
+        let entries: Vec<StoredKafkaAcl> = match session
+            .may(Action::Grant, &Scope::Namespace(namespace.clone()))
+        {
             true => {
                 let mut all = shared.catalog.kafka_acls(namespace).await?;
                 let rights = shared.authorizer.rights();
                 all.retain(|acl| {
                     KafkaEntry::new(acl, namespace).is_none_or(|it| rights.kafka.get(&it).is_none())
                 });
-                let newer = rights.kafka.entries().filter(|(it, _)| it.namespace == *namespace);
-                all.extend(newer.map(|(entry, _)| entry.to_acl()));
-                all
+                let newer = rights.kafka.all_entries().filter(|it| it.namespace == *namespace);
+                all.into_iter()
+                    .map(StoredKafkaAcl::Entry)
+                    .chain(newer.map(KafkaEntry::to_stored))
+                    .collect()
             }
             false => Vec::new(),
         };
         let own = session.scopes(Action::Grant);
         let is_own = |grant: &&Grant| own.iter().any(|own| own.contains(&grant.scope));
-        let grants = shared.authorizer.rights().grants.iter().filter(is_own).cloned().collect();
-        Ok((grants, entries))
+        let rights = shared.authorizer.rights();
+        let grants = rights.grants.iter().filter(is_own).cloned().map(StoredKafkaAcl::Grant);
+        Ok(grants.chain(entries).collect())
     }
 
     /// Adds or removes an entry, with the checks and the audit of the native calls.
@@ -71,10 +77,16 @@ impl AccessControl {
         let grant = match stored {
             StoredKafkaAcl::Grant(grant) => grant,
             StoredKafkaAcl::Entry(acl) => {
-                let request =
-                    SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
                 let change = self.set_acl_entry(session, namespace, acl, is_wanted);
-                return session.administer(&request, change).await;
+                return session.administer(&request_of(namespace, acl, is_wanted), change).await;
+            }
+            StoredKafkaAcl::Denial(acl) => {
+                let request =
+                    SetKafkaAcl { is_denial: true, ..request_of(namespace, acl, is_wanted) };
+                let set = session.call_with(request, |connection, _| async move {
+                    self.set_denial(connection.pass(), namespace, acl, is_wanted).await
+                });
+                return set.await;
             }
         };
         let pb::Grant { principal, role, scope } = grant.into();
@@ -88,6 +100,25 @@ impl AccessControl {
             rights::add_marked_grant(&self.core, connection.pass(), grant, is_marked).await
         });
         added.await.map(drop)
+    }
+
+    /// An older broker would ignore the entry, and allow what it denies.
+    async fn set_denial(
+        &self,
+        pass: &AuthContext,
+        namespace: &NamespaceName,
+        acl: &KafkaAcl,
+        is_wanted: bool,
+    ) -> Result<(), Refusal> {
+        let (shared, level) = (&self.core, Feature::KafkaAuthorizer.level());
+        shared.feature_level.raise_and_check(level, NOT_UPGRADED, shared.catalog.store()).await?;
+        let entry = KafkaEntry::denial(acl, namespace)
+            .ok_or_else(|| Refusal::request("the entry's principal is not valid"))?;
+        if is_wanted {
+            shared.catalog.namespace(namespace).await?;
+        }
+        let value = is_wanted.then(|| KafkaAclValue { format: FORMAT, ..KafkaAclValue::default() });
+        rights::set_kafka_entry(shared, pass, &entry, value.as_ref()).await.map(drop)
     }
 
     async fn has_feature(&self, feature: Feature) -> Result<bool, Refusal> {
@@ -134,9 +165,7 @@ impl AccessControl {
             shared.authorizer.admit(pass, &AddGrantRequest { principal, role, scope })?;
             rights::add_marked_grant(shared, pass, grant, is_exact).await?;
         } else if let Some(entry) = entry.as_ref().filter(|_| is_exact) {
-            let request =
-                SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_wanted };
-            shared.authorizer.admit(pass, &request)?;
+            shared.authorizer.admit(pass, &request_of(namespace, acl, is_wanted))?;
             let value = is_wanted.then(|| value_of(session, namespace, acl));
             rights::set_kafka_entry(shared, pass, entry, value.as_ref()).await?;
         }
@@ -152,6 +181,10 @@ impl AccessControl {
         }
         Ok(())
     }
+}
+
+fn request_of(namespace: &NamespaceName, acl: &KafkaAcl, is_wanted: bool) -> SetKafkaAcl {
+    SetKafkaAcl { namespace: namespace.to_string(), acl: acl.clone(), is_denial: false, is_wanted }
 }
 
 /// An entry on Kafka's cluster also allows calls about users, which it may do only as far as its creator could.

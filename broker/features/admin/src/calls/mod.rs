@@ -16,6 +16,7 @@ use geminga_core::{
 use geminga_maintenance::tier::check;
 use geminga_proto::{
     Feature,
+    access::{Action, Scope},
     admin::v1 as pb,
     internal::v1::segment_request::{Compact, DescribeCursor, OffloadTier, Verb, VerifyTier},
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
@@ -291,7 +292,11 @@ impl Admin {
                 .catalog
                 .topics(&namespace, &page(&self.core, r.page_size, r.page_token))
                 .await?;
-            let topics = listing.items.iter().map(describe::topic).collect();
+            let shown = listing
+                .items
+                .iter()
+                .filter(|it| !session.hides(Action::Lookup, &Scope::Topic(it.name.clone())));
+            let topics = shown.map(describe::topic).collect();
             Ok(pb::ListTopicsResponse { topics, next_page_token: listing.next_page_token })
         })
     }

@@ -99,6 +99,8 @@ impl VirtualHost {
                 self.check_exchange_first(Action::Publish, "")?;
             }
             queues::check_publish(shared, caller, namespace, &message.exchange, &queues)?;
+        } else {
+            queues::check_denials(shared, caller, &queues)?;
         }
         for topic in &waits_in {
             queues.push(delay_topics::destination(shared, namespace, topic).await?);

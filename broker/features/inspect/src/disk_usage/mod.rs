@@ -47,7 +47,8 @@ pub(crate) async fn list(
     let scope = |row: &Row| Scope::Topic(row.0.clone());
     let matches =
         |row: &Row| within.contains(&scope(row)) && row.0.to_string().contains(&request.contains);
-    let found = visible(&scopes, &count.topics, matches, scope).await;
+    let mut found = visible(&scopes, &count.topics, matches, scope).await;
+    crate::lists::drop_denied(&context.core, connection, &mut found, scope);
     let (mut sum, mut tenants) = (DiskUsage::default(), BTreeMap::new());
     for (topic, usage) in found.iter().copied() {
         let tenant = topic.namespace().tenant();

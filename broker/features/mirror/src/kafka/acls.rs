@@ -1,4 +1,6 @@
 //! Copies ACL entries as CreateAcls would store them. It never gives more than the source does, and removes only its own entries.
+//!
+//! A DENY entry is in place before the ALLOW entries that it restricts, and is removed after them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,19 +31,23 @@ use crate::{
 /// The source's entries, by the parts of their keys.
 #[derive(Debug, Default)]
 pub(crate) struct SourceAcls {
-    /// Those about the mirror's topics, and about other resources than topics.
+    /// Those about the mirror's topics and about other resources than topics, and the DENY entries that restrict them.
     pub wanted: BTreeMap<String, (KafkaAcl, StoredKafkaAcl)>,
     /// Also those about other topics.
-    allowed: BTreeSet<String>,
-    /// Those about other topics.
+    accepted: BTreeSet<String>,
+    /// The ALLOW entries about other topics.
     pub unwanted: Vec<KafkaAcl>,
     pub problems: Vec<MirrorProblem>,
 }
 
-fn part_of(acl: &KafkaAcl) -> String {
+const RESTRICTED: &str =
+    "a DENY entry that cannot be copied restricts it: add narrower grants with geminga grant add";
+
+fn part_of(acl: &KafkaAcl, stored: &StoredKafkaAcl) -> String {
+    let kind = if stored.is_denial() { "deny." } else { "" };
     let KafkaAcl { resource_type, resource_name, pattern_type, principal, operation, .. } = acl;
     format!(
-        "{}{resource_type}.{pattern_type}.{operation}.{principal:?}.{resource_name}",
+        "{}{kind}{resource_type}.{pattern_type}.{operation}.{principal:?}.{resource_name}",
         store::ACL
     )
 }
@@ -68,31 +74,43 @@ fn select(resources: &[AclResource], topics: &[String], namespace: &NamespaceNam
                 operation: one.operation.into(),
                 is_enforced: false,
             };
-            entries.push((acl, one));
+            let mapped = to_stored(&acl, one.permission_type, &one.host, namespace);
+            entries.push((acl, one.permission_type != ALLOW, mapped));
         }
     }
-    let denials: Vec<_> = entries.iter().filter(|(_, one)| one.permission_type != ALLOW).collect();
+    // Whether a DENY entry is wanted depends on the ALLOW entries.
+    entries.sort_by_key(|(_, is_denial, _)| *is_denial);
+    let refused = entries.iter().filter(|(_, is_denial, mapped)| *is_denial && mapped.is_err());
+    let refused: Vec<KafkaAcl> = refused.map(|(acl, ..)| acl.clone()).collect();
     let mut found = SourceAcls::default();
-    for (acl, one) in &entries {
-        let mut mapped = to_stored(acl, one.permission_type, &one.host, namespace);
-        if mapped.is_ok() && denials.iter().any(|(deny, _)| restricts(deny, acl)) {
-            mapped =
-                Err("a DENY entry restricts it: add narrower grants with geminga grant add"
-                    .to_owned());
+    for (acl, is_denial, mut mapped) in entries {
+        if !is_denial && mapped.is_ok() && refused.iter().any(|deny| restricts(deny, &acl)) {
+            mapped = Err(RESTRICTED.to_owned());
         }
-        found.allowed.extend(mapped.is_ok().then(|| part_of(acl)));
+        found.accepted.extend(mapped.as_ref().ok().map(|stored| part_of(&acl, stored)));
         // The topics are sorted, and the wildcard sorts before every name.
         let first = topics.get(topics.partition_point(|topic| *topic < acl.resource_name));
-        if acl.resource_type == i32::from(TOPIC) && !first.is_some_and(|topic| covers(acl, topic)) {
-            found.unwanted.push(acl.clone());
-            continue;
-        }
+        let is_wanted = acl.resource_type != i32::from(TOPIC)
+            || first.is_some_and(|topic| covers(&acl, topic))
+            || (is_denial
+                && found
+                    .wanted
+                    .values()
+                    .any(|(other, stored)| !stored.is_denial() && restricts(&acl, other)));
         match mapped {
-            Ok(stored) => found.wanted.extend([(part_of(acl), (acl.clone(), stored))]),
-            Err(why) => found.problems.push(not_copied(acl, &why)),
+            _ if !is_wanted => found.unwanted.extend((!is_denial).then_some(acl)),
+            Ok(stored) => found.wanted.extend([(part_of(&acl, &stored), (acl, stored))]),
+            Err(why) if is_denial => found.problems.push(denial_not_copied(&acl, &why)),
+            Err(why) => found.problems.push(not_copied(&acl, &why)),
         }
     }
     found
+}
+
+/// It has a name of its own, since an ALLOW entry may have the same principal and resource.
+fn denial_not_copied(acl: &KafkaAcl, why: &str) -> MirrorProblem {
+    let problem = not_copied(acl, why);
+    MirrorProblem { name: format!("DENY {}", problem.name), ..problem }
 }
 
 pub(crate) fn not_copied(acl: &KafkaAcl, why: &str) -> MirrorProblem {
@@ -164,22 +182,31 @@ async fn try_copy(
     stored: &StoredMirror,
     topics: &[String],
 ) -> Result<Vec<MirrorProblem>, Refusal> {
-    let Some(SourceAcls { wanted, allowed, mut problems, .. }) = read(mirror, topics).await? else {
+    let Some(SourceAcls { wanted, mut accepted, mut problems, .. }) = read(mirror, topics).await?
+    else {
         return Ok(Vec::new());
     };
     let (session, namespace) = (&mirror.session, &mirror.namespace);
-    let (grants, others) = mirror.access_control.administered_acls(session, namespace).await?;
     let mut here = BTreeMap::<String, (KafkaAcl, StoredKafkaAcl)>::new();
-    for one in grants
-        .into_iter()
-        .map(StoredKafkaAcl::Grant)
-        .chain(others.into_iter().map(StoredKafkaAcl::Entry))
-    {
-        here.extend(to_entry(&one, namespace).map(|acl| (part_of(&acl), (acl, one))));
+    for one in mirror.access_control.administered_acls(session, namespace).await? {
+        here.extend(to_entry(&one, namespace).map(|acl| (part_of(&acl, &one), (acl, one))));
     }
-    for (part, (acl, mapped)) in &wanted {
-        let is_recorded = stored.acls.contains_key(part);
-        if here.contains_key(part) || (is_recorded && has_moved(stored, acl)) {
+    let mut additions = Vec::from_iter(&wanted);
+    additions.sort_by_key(|(_, (_, mapped))| !mapped.is_denial());
+    // The DENY entries that are not in place.
+    let mut missing = Vec::<&KafkaAcl>::new();
+    for (part, (acl, mapped)) in additions {
+        let (is_recorded, is_denial) = (stored.acls.contains_key(part), mapped.is_denial());
+        if is_recorded && has_moved(stored, acl) {
+            missing.extend((is_denial && !here.contains_key(part)).then_some(acl));
+            continue;
+        }
+        if !is_denial && missing.iter().any(|deny| restricts(deny, acl)) {
+            accepted.remove(part);
+            problems.push(not_copied(acl, RESTRICTED));
+            continue;
+        }
+        if here.contains_key(part) {
             continue;
         }
         if !is_recorded {
@@ -190,19 +217,27 @@ async fn try_copy(
                 MirroredAcl { resource_type, resource_name, pattern_type, principal, operation };
             mirror.write(part, Some(Part::Acl(record))).await?;
         }
-        if let Err(refusal) = mirror.access_control.set_acl(session, namespace, mapped, true).await
-        {
-            problems.push(not_copied(acl, &refusal.message));
+        match mirror.access_control.set_acl(session, namespace, mapped, true).await {
+            Ok(()) => {}
+            Err(refusal) if is_denial => {
+                missing.push(acl);
+                problems.push(denial_not_copied(acl, &refusal.message));
+            }
+            Err(refusal) => problems.push(not_copied(acl, &refusal.message)),
         }
     }
-    for part in stored.acls.keys() {
-        if allowed.contains(part) {
-            continue;
-        }
-        if let Some((acl, own)) = here.get(part)
-            && !has_moved(stored, acl)
-        {
-            mirror.access_control.set_acl(session, namespace, own, false).await?;
+    let mut removals = Vec::from_iter(stored.acls.keys().filter(|part| !accepted.contains(*part)));
+    removals.sort_by_key(|part| here.get(*part).is_some_and(|(_, own)| own.is_denial()));
+    for part in removals {
+        if let Some((acl, own)) = here.get(part) {
+            // An ALLOW entry that stays keeps its limits.
+            let keeps = |(other, its): &(KafkaAcl, StoredKafkaAcl)| {
+                !its.is_denial() && restricts(acl, other) && has_moved(stored, other)
+            };
+            let stays = has_moved(stored, acl) || (own.is_denial() && here.values().any(keeps));
+            if !stays {
+                mirror.access_control.set_acl(session, namespace, own, false).await?;
+            }
         }
         mirror.write(part, None).await?;
     }
@@ -211,28 +246,29 @@ async fn try_copy(
 
 #[cfg(test)]
 mod tests {
-    use geminga_core::kafka_acl::{LITERAL, READ};
+    use geminga_core::kafka_acl::{DENY, LITERAL, READ};
     use geminga_kafka_protocol::messages::AclDescription;
 
     use super::*;
 
     #[test]
-    fn an_entry_is_copied_only_if_it_reaches_a_copied_topic_and_no_denial_restricts_it() {
+    fn an_entry_is_copied_only_if_it_reaches_a_copied_topic_and_its_denials_are_copied_too() {
         let resources = [
             ("a", ALLOW, LITERAL, "*"),
-            ("a", 2, PREFIXED, "secret"),
+            ("a", DENY, PREFIXED, "secret"),
+            ("c", DENY, LITERAL, "other"),
             ("b", ALLOW, PREFIXED, "ord"),
             ("c", ALLOW, LITERAL, "other"),
             ("d", ALLOW, LITERAL, "x/y/orders"),
             ("e", ALLOW, LITERAL, "*"),
             ("*", ALLOW, LITERAL, "audit"),
             ("*", ALLOW, LITERAL, "orders"),
-            ("f", 2, LITERAL, "orders"),
+            ("elsewhere", DENY, LITERAL, "orders"),
         ];
         let resources = resources.map(|(user, permission_type, pattern_type, name)| {
             let acls = vec![AclDescription {
                 principal: format!("User:{user}"),
-                host: "*".into(),
+                host: if user == "elsewhere" { "192.0.2.1" } else { "*" }.into(),
                 operation: READ,
                 permission_type,
             }];
@@ -243,12 +279,15 @@ mod tests {
             &["audit".into(), "orders".into()],
             &NamespaceName::parse("t/n").expect("a name"),
         );
-        let users: BTreeSet<_> =
-            found.wanted.values().map(|(acl, _)| acl.principal.as_str()).collect();
-        assert_eq!(users, BTreeSet::from(["User:*", "User:b", "User:e"]));
+        let users = |is_denial: bool| {
+            let entries = found.wanted.values().filter(|(_, it)| it.is_denial() == is_denial);
+            BTreeSet::from_iter(entries.map(|(acl, _)| acl.principal.as_str()))
+        };
+        assert_eq!(users(false), BTreeSet::from(["User:*", "User:a", "User:b", "User:e"]));
+        assert_eq!(users(true), BTreeSet::from(["User:a"]));
         assert_eq!(
             Vec::from_iter(found.problems.iter().map(|one| one.name.as_str())),
-            ["User:a on *", "User:* on orders", "User:f on orders"]
+            ["User:* on orders", "DENY User:elsewhere on orders"]
         );
     }
 }

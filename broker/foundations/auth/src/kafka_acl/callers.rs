@@ -15,7 +15,7 @@ use geminga_proto::{
 };
 
 use super::{
-    ALTER, ALTER_CONFIGS, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE,
+    ALTER, ALTER_CONFIGS, CLUSTER, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE,
     KafkaResource, READ, TOPIC, WRITE, allow_on_topic, covers,
     entries::{EVERY_USER, implies},
     kafka_principal,
@@ -33,15 +33,17 @@ pub const BY_ACLS_ALONE: &str = "by_kafka_acls_alone";
 pub struct KafkaCaller {
     /// The namespace of its groups and transactional ids.
     pub namespace: NamespaceName,
-    lent: Option<Grant>,
+    pub(super) lent: Option<Grant>,
     /// The operation on the cluster for which the grant is lent. Such a call can give rights, so it ends with its entry.
-    lent_for: Option<i8>,
+    pub(super) lent_for: Option<i8>,
+    /// Kafka checks Describe in this call. In the others, steps that only find a topic or a group pass a DENY of that operation.
+    pub(super) describes: bool,
 }
 
 impl KafkaCaller {
     #[must_use]
     pub fn of(namespace: NamespaceName) -> Arc<Self> {
-        Arc::new(Self { namespace, lent: None, lent_for: None })
+        Arc::new(Self { namespace, lent: None, lent_for: None, describes: false })
     }
 }
 
@@ -146,7 +148,14 @@ impl AccessRights {
         let has_entry = caller.principal.can_have_rights_on(&whole)
             && entries.any(|entry| {
                 action == Action::Lookup
-                    || (entry.resource_type == TOPIC && implies(entry.operation, WRITE))
+                    || (entry.resource_type == TOPIC
+                        && implies(entry.operation, WRITE)
+                        && !self.denies_operation(
+                            caller,
+                            &kafka.namespace,
+                            (TOPIC, entry.names()),
+                            &[WRITE],
+                        ))
             });
         grants.map(|grant| grant.scope.clone()).chain(has_entry.then_some(whole)).collect()
     }
@@ -166,7 +175,7 @@ impl AccessRights {
             })
     }
 
-    /// The caller of a certificate that has no other name than its subject, which names `user`. None if it would gain nothing over
+    /// The caller of a certificate that has no other name than its subject, which names `user`. None if it would not differ from
     /// `anonymous`. It keeps the rights of `anonymous`, or any namespace's admin could take those away by adding an entry.
     pub(super) fn caller_of_subject(
         &self,
@@ -174,9 +183,10 @@ impl AccessRights {
         issued_at_ms: u64,
     ) -> Option<AuthenticatedCaller> {
         let nobody = Principal::anonymous();
-        let has_rights =
-            self.has_rights(&user) || (self.has_rights(&EVERY_USER) && !self.has_rights(&nobody));
-        has_rights.then(|| AuthenticatedCaller {
+        let differs = self.has_rights(&user)
+            || self.kafka.has_denials_of(&user)
+            || (self.has_rights(&EVERY_USER) && !self.has_rights(&nobody));
+        differs.then(|| AuthenticatedCaller {
             issued_at_ms,
             groups: vec![nobody],
             ..AuthenticatedCaller::named(user)
@@ -201,12 +211,12 @@ impl Authorizer {
     /// Whether the caller is a Kafka client without a native grant, so that it gets exactly Kafka's answers.
     pub fn has_only_kafka_acls(&self, caller: &AuthenticatedCaller) -> bool {
         caller.kafka.is_some()
-            && !caller.principal.is_local_admin()
-            && !caller.names().any(|name| self.config.admins.contains(name))
+            && !self.is_admin_by_settings(caller)
             && self.rights().held_by(caller).all(|grant| grant.scope.is_reservable())
     }
 
-    /// Refuses a Kafka client that has neither an entry for the operation nor any native grant. Each step still checks for itself.
+    /// Refuses a Kafka client that is denied the operation, or has neither an entry for it nor any native grant. Each step still
+    /// checks for itself.
     ///
     /// # Errors
     /// PERMISSION_DENIED, which is counted and audited.
@@ -218,9 +228,12 @@ impl Authorizer {
     ) -> Result<(), Refusal> {
         let (caller, is_enforced) = (&pass.caller, self.mode() == BrokerAuthMode::On);
         let Some(kafka) = &caller.kafka else { return Ok(()) };
-        if self.mode() == BrokerAuthMode::Open
-            || !self.has_only_kafka_acls(caller)
-            || self.kafka_allows(caller, resource, operation)
+        if self.mode() == BrokerAuthMode::Open {
+            return Ok(());
+        }
+        let is_denied = self.kafka_denies(caller, resource, operation);
+        if !is_denied
+            && (!self.has_only_kafka_acls(caller) || self.kafka_allows(caller, resource, operation))
         {
             return Ok(());
         }
@@ -233,7 +246,11 @@ impl Authorizer {
             _ => scope.in_words(),
         };
         let who = &caller.principal;
-        let message = format!("{who} has no ACL for {word} on {what}; add one, or a grant");
+        let message = if is_denied {
+            format!("an ACL denies {who} {word} on {what}; an admin can remove that DENY entry")
+        } else {
+            format!("{who} has no ACL for {word} on {what}; add one, or a grant")
+        };
         let refusal = Refusal::new(Reason::PermissionDenied, message).with("principal", who);
         let refusal = self.refuse(pass, action, &scope, refusal, is_enforced);
         if is_enforced { Err(refusal) } else { Ok(()) }
@@ -266,6 +283,9 @@ impl Authorizer {
     pub fn lend_for_users(&self, pass: &AuthContext, operation: i8) -> Option<AuthContext> {
         let (caller, rights) = (&pass.caller, self.rights());
         let kafka = caller.kafka.as_ref().filter(|_| self.mode() != BrokerAuthMode::Open)?;
+        if rights.kafka_denies(caller, &kafka.namespace, KafkaResource::Cluster, operation) {
+            return None;
+        }
         let whole = Scope::Namespace(kafka.namespace.clone());
         let tenant = Scope::Tenant(kafka.namespace.tenant().clone());
         let entries = rights.kafka_names(caller).flat_map(|name| rights.kafka.entries_of(name));
@@ -298,6 +318,12 @@ impl Authorizer {
         let names = || caller.names().filter(|name| !rights.is_disabled(name));
         let principals: Vec<String> = names().map(kafka_principal).collect();
         let has = |resource_type: i8, name: &str, operation: i8| {
+            // Here an entry on the cluster only ever allows creating.
+            if resource_type == CLUSTER
+                && rights.kafka_denies(caller, topic.namespace(), KafkaResource::Cluster, CREATE)
+            {
+                return false;
+            }
             let mut entries = names().flat_map(|name| rights.kafka.entries_of(name));
             let is_newer = caller.kafka.is_none()
                 && entries.any(|entry| {
@@ -344,7 +370,6 @@ fn lend(
 ) -> AuthContext {
     let lent = Some(Grant { principal: pass.caller.principal.clone(), scope, role: Role::Admin });
     let mut pass = pass.fork();
-    pass.caller.kafka =
-        Some(Arc::new(KafkaCaller { namespace: kafka.namespace.clone(), lent, lent_for }));
+    pass.caller.kafka = Some(Arc::new(KafkaCaller { lent, lent_for, ..kafka.clone() }));
     pass
 }

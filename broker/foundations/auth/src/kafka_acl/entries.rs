@@ -18,14 +18,17 @@ use prost::Message;
 
 use super::{
     ALL, ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_NAME, DELETE, DESCRIBE, DESCRIBE_CONFIGS, GROUP,
-    PREFIXED, READ, ROLES, TOPIC, TOPIC_ROLES, TRANSACTIONAL_ID, WILDCARD, WRITE, kafka_principal,
-    principal_of,
+    PREFIXED, READ, ROLES, StoredKafkaAcl, TOPIC, TOPIC_ROLES, TRANSACTIONAL_ID, WILDCARD, WRITE,
+    denials::Names, kafka_principal, principal_of,
 };
 use crate::{AccessRights, AuthenticatedCaller, FORMAT, rights::of_principal};
 
 /// The principal under which the entries for `User:*` are stored.
 pub(super) static EVERY_USER: LazyLock<Principal> =
     LazyLock::new(|| Principal::user(WILDCARD).expect("any short text names a user"));
+
+/// Begins the last part of a DENY entry's key.
+const DENIAL: &str = "deny.";
 
 /// The resource of a Kafka request. All but a topic are in the client's namespace, which is its cluster.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +53,16 @@ impl<'a> KafkaResource<'a> {
         }
     }
 
-    pub(super) fn scope(self, namespace: &NamespaceName) -> Scope {
+    /// The namespace whose entries apply to it, for a client of `home`.
+    pub(super) fn namespace(self, home: &'a NamespaceName) -> &'a NamespaceName {
+        match self {
+            Self::Topic(topic) => topic.namespace(),
+            _ => home,
+        }
+    }
+
+    #[must_use]
+    pub fn scope(self, namespace: &NamespaceName) -> Scope {
         let named = |kind: ResourceKind, name: &str| {
             Scope::Matching(namespace.clone(), kind, Pattern::of_request(&escape(name)))
         };
@@ -93,6 +105,7 @@ pub struct KafkaEntry {
     pattern_type: i8,
     pub(super) operation: i8,
     name: String,
+    pub is_denial: bool,
 }
 
 impl KafkaEntry {
@@ -106,22 +119,31 @@ impl KafkaEntry {
             pattern_type: acl.pattern_type as i8,
             operation: acl.operation as i8,
             name: acl.resource_name.clone(),
+            is_denial: false,
         })
+    }
+
+    /// As [`Self::new`], for a DENY entry.
+    #[must_use]
+    pub fn denial(acl: &KafkaAcl, namespace: &NamespaceName) -> Option<Self> {
+        Some(Self { is_denial: true, ..Self::new(acl, namespace)? })
     }
 
     /// From the parts of its key.
     fn parse(principal: Principal, namespace: NamespaceName, text: &str) -> Option<Self> {
-        let mut parts = text.splitn(4, '.');
+        let is_denial = text.starts_with(DENIAL);
+        let mut parts = text.strip_prefix(DENIAL).unwrap_or(text).splitn(4, '.');
         let mut number = || parts.next()?.parse::<i8>().ok();
         let (resource_type, pattern_type, operation) = (number()?, number()?, number()?);
         let name = parts.next()?.to_owned();
-        Some(Self { principal, namespace, resource_type, pattern_type, operation, name })
+        Some(Self { principal, namespace, resource_type, pattern_type, operation, name, is_denial })
     }
 
     #[must_use]
     pub fn key(&self) -> Key {
-        let Self { principal, namespace, resource_type, pattern_type, operation, name } = self;
-        let text = format!("{resource_type}.{pattern_type}.{operation}.{name}");
+        let Self { principal, namespace, resource_type, pattern_type, operation, name, .. } = self;
+        let kind = if self.is_denial { DENIAL } else { "" };
+        let text = format!("{kind}{resource_type}.{pattern_type}.{operation}.{name}");
         keys::kafka_acl(principal, namespace, &text)
     }
 
@@ -137,11 +159,29 @@ impl KafkaEntry {
         }
     }
 
+    #[must_use]
+    pub fn to_stored(&self) -> StoredKafkaAcl {
+        let acl = self.to_acl();
+        if self.is_denial { StoredKafkaAcl::Denial(acl) } else { StoredKafkaAcl::Entry(acl) }
+    }
+
     pub(super) fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PREFIXED => name.starts_with(&self.name),
             _ => self.name == name || self.name == WILDCARD,
         }
+    }
+
+    /// The beginning of all names that it covers. None if it covers one name.
+    pub(super) fn prefix(&self) -> Option<&str> {
+        match self.pattern_type {
+            PREFIXED => Some(&self.name),
+            _ => (self.name == WILDCARD).then_some(""),
+        }
+    }
+
+    pub(super) fn names(&self) -> Names<'_> {
+        self.prefix().map_or(Names::One(&self.name), Names::Prefix)
     }
 
     /// `namespace` is that of the resource.
@@ -159,36 +199,97 @@ impl KafkaEntry {
     }
 }
 
+type Entries = BTreeMap<Principal, BTreeMap<KafkaEntry, KafkaAclValue>>;
+
+/// A principal's entries in one namespace. `User:*` has those of every tenant, which a request must not go through.
+fn in_namespace<'a>(
+    all: &'a Entries,
+    name: &Principal,
+    namespace: &'a NamespaceName,
+) -> impl Iterator<Item = &'a KafkaEntry> + use<'a> {
+    let from = all.get(name).map(|own| {
+        let first = KafkaEntry {
+            principal: name.clone(),
+            namespace: namespace.clone(),
+            resource_type: 0,
+            pattern_type: 0,
+            operation: 0,
+            name: String::new(),
+            is_denial: false,
+        };
+        own.range(first..)
+    });
+    let entries = from.into_iter().flatten().map(|(entry, _)| entry);
+    entries.take_while(move |entry| entry.namespace == *namespace)
+}
+
 /// The rights that Kafka's entries have made.
 #[derive(Debug, Default)]
 pub struct KafkaRights {
     /// These grants count for a Kafka client only as their entries.
     pub grants: BTreeSet<Grant>,
-    entries: BTreeMap<Principal, BTreeMap<KafkaEntry, KafkaAclValue>>,
+    /// The ALLOW entries.
+    entries: Entries,
+    denials: Entries,
 }
 
 impl KafkaRights {
-    /// Applies the new value of an entry's key, or its deletion.
+    /// Applies the new value of an entry's key, or its deletion. A DENY entry applies even if its value is unreadable.
     pub(crate) fn set(
         &mut self,
         (name, namespace, text): (Principal, NamespaceName, &str),
         value: Option<&[u8]>,
     ) {
         let Some(entry) = KafkaEntry::parse(name.clone(), namespace, text) else { return };
-        let value = value.and_then(|value| KafkaAclValue::decode(value).ok());
-        let own = self.entries.entry(name.clone()).or_default();
+        let (all, value) = if entry.is_denial {
+            (
+                &mut self.denials,
+                value.map(|_| KafkaAclValue { format: FORMAT, ..KafkaAclValue::default() }),
+            )
+        } else {
+            (&mut self.entries, value.and_then(|value| KafkaAclValue::decode(value).ok()))
+        };
+        let own = all.entry(name.clone()).or_default();
         own.remove(&entry);
         own.extend(value.filter(|value| value.format == FORMAT).map(|value| (entry, value)));
         if own.is_empty() {
-            self.entries.remove(&name);
+            all.remove(&name);
         }
     }
 
     #[must_use]
     pub fn get(&self, entry: &KafkaEntry) -> Option<&KafkaAclValue> {
-        self.entries.get(&entry.principal)?.get(entry)
+        let all = if entry.is_denial { &self.denials } else { &self.entries };
+        all.get(&entry.principal)?.get(entry)
     }
 
+    pub fn denials(&self) -> impl Iterator<Item = (&KafkaEntry, &KafkaAclValue)> {
+        self.denials.values().flatten()
+    }
+
+    #[must_use]
+    pub fn has_denials(&self) -> bool {
+        !self.denials.is_empty()
+    }
+
+    pub(crate) fn has_denials_of(&self, name: &Principal) -> bool {
+        self.denials.contains_key(name)
+    }
+
+    pub(super) fn denials_in<'a>(
+        &'a self,
+        name: &Principal,
+        namespace: &'a NamespaceName,
+    ) -> impl Iterator<Item = &'a KafkaEntry> + use<'a> {
+        in_namespace(&self.denials, name, namespace)
+    }
+
+    /// The ALLOW entries, then the DENY entries.
+    pub fn all_entries(&self) -> impl Iterator<Item = &KafkaEntry> {
+        self.entries().chain(self.denials()).map(|(entry, _)| entry)
+    }
+
+    /// The ALLOW entries, like those of the methods below.
     pub fn entries(&self) -> impl Iterator<Item = (&KafkaEntry, &KafkaAclValue)> {
         self.entries.values().flatten()
     }
@@ -200,25 +301,12 @@ impl KafkaRights {
         self.entries.get(name).into_iter().flat_map(BTreeMap::keys)
     }
 
-    /// A principal's entries in one namespace. `User:*` has those of every tenant, which a request must not go through.
     pub(super) fn entries_in<'a>(
         &'a self,
         name: &Principal,
         namespace: &'a NamespaceName,
     ) -> impl Iterator<Item = &'a KafkaEntry> + use<'a> {
-        let from = self.entries.get(name).map(|own| {
-            let first = KafkaEntry {
-                principal: name.clone(),
-                namespace: namespace.clone(),
-                resource_type: 0,
-                pattern_type: 0,
-                operation: 0,
-                name: String::new(),
-            };
-            own.range(first..)
-        });
-        let entries = from.into_iter().flatten().map(|(entry, _)| entry);
-        entries.take_while(move |entry| entry.namespace == *namespace)
+        in_namespace(&self.entries, name, namespace)
     }
 }
 
@@ -270,11 +358,10 @@ impl AccessRights {
         (resource, operation): (KafkaResource<'_>, i8),
         counts: impl Fn(&Grant) -> bool,
     ) -> bool {
-        let namespace = match resource {
-            KafkaResource::Topic(topic) => topic.namespace(),
-            _ => namespace,
-        };
-        if caller.principal.tenant().is_some_and(|own| own != namespace.tenant().as_str()) {
+        let namespace = resource.namespace(namespace);
+        if caller.principal.tenant().is_some_and(|own| own != namespace.tenant().as_str())
+            || self.kafka_denies(caller, namespace, resource, operation)
+        {
             return false;
         }
         let (scope, (resource_type, name)) = (resource.scope(namespace), resource.parts());

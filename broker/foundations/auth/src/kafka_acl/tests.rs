@@ -28,6 +28,7 @@ fn rights_with(acl: &KafkaAcl) -> AccessRights {
     let grant = match to_stored(acl, ALLOW, WILDCARD, &namespace()).unwrap() {
         StoredKafkaAcl::Grant(grant) => Some(grant),
         StoredKafkaAcl::Entry(entry) => grant_of(&entry, &namespace()),
+        StoredKafkaAcl::Denial(_) => unreachable!("the entry allows"),
     };
     let mut rights = AccessRights::empty();
     if let Some(grant) = grant {
@@ -184,4 +185,42 @@ fn each_of_kafkas_principals_is_one_of_ours_and_reads_back() {
         let principal = principal_of(theirs).unwrap();
         assert_eq!((principal.as_str(), kafka_principal(&principal).as_str()), (ours, theirs));
     }
+}
+
+fn deny(rights: &mut AccessRights, acl: &KafkaAcl) {
+    rights.set(&KafkaEntry::denial(acl, &namespace()).unwrap().key(), Some(b"unreadable"));
+}
+
+#[test]
+fn a_denial_matches_only_its_operation_and_spares_only_the_admins_of_its_namespace() {
+    let mut rights = AccessRights::empty();
+    deny(&mut rights, &acl(EVERYONE, [TOPIC, PREFIXED, READ], "secret"));
+    deny(&mut rights, &acl("User:x", [GROUP, LITERAL, ALL], "my group"));
+    deny(&mut rights, &acl("User:x", [TRANSACTIONAL_ID, LITERAL, WRITE], "*"));
+    deny(&mut rights, &acl(ANONYMOUS, [TOPIC, LITERAL, WRITE], "*"));
+    add_grant(&mut rights, ["user:root", "admin", "a"], false);
+    add_grant(&mut rights, ["user:team", "admin", "a/b/secret*"], false);
+    for (who, action, scope, is_denied) in [
+        ("user:x", Action::Consume, "a/b/secrets", true),
+        ("user:x", Action::Consume, "a/b/secrets:amqp", true),
+        ("user:x", Action::Consume, "a/b/amqp/secrets", true),
+        ("user:x", Action::Configure, "a/b/secrets:s", true),
+        ("user:x", Action::Consume, "a/b/secrets*", true),
+        ("user:x", Action::Consume, "a/b/s*", false),
+        ("user:x", Action::Consume, "a/c/secrets", false),
+        ("user:x", Action::Lookup, "a/b/secrets", false),
+        ("user:x", Action::Publish, "a/b/secrets", false),
+        ("user:x", Action::Describe, "a/b/t:my~20group", true),
+        ("user:y", Action::Describe, "a/b/t:my~20group", false),
+        ("user:x", Action::Publish, "a/b/transaction/id", true),
+        ("anonymous", Action::Consume, "a/b/secrets", true),
+        ("anonymous", Action::Publish, "a/b", true),
+        ("user:team", Action::Consume, "a/b/secrets", true),
+        ("user:root", Action::Consume, "a/b/secrets", false),
+    ] {
+        let caller = AuthenticatedCaller::named(Principal::parse(who).unwrap());
+        let found = rights.denies(&caller, action, &Scope::parse(scope).unwrap());
+        assert_eq!(found, is_denied, "{who} {action} {scope}");
+    }
+    assert!(!rights.has_rights(&Principal::anonymous()));
 }

@@ -2,7 +2,7 @@
 
 use geminga_core::{
     kafka_acl,
-    kafka_acl::{ALLOW, ANY, PREFIXED, StoredKafkaAcl, WILDCARD},
+    kafka_acl::{ALLOW, ANY, DENY, PREFIXED, StoredKafkaAcl, WILDCARD},
 };
 use geminga_kafka_protocol::messages::{AclCreation, AclFilter};
 use geminga_proto::{names::NamespaceName, storage::v1::KafkaAcl};
@@ -35,7 +35,7 @@ pub(super) fn to_acl(stored: &StoredKafkaAcl, namespace: &NamespaceName) -> Opti
         principal: acl.principal,
         host: WILDCARD.into(),
         operation: acl.operation as i8,
-        permission_type: ALLOW,
+        permission_type: if stored.is_denial() { DENY } else { ALLOW },
     })
 }
 
@@ -99,7 +99,9 @@ mod tests {
     fn an_entry_that_a_grant_would_widen_or_rename_is_refused() {
         let good = || acl("User:x", READ, LITERAL, "t");
         for entry in [
-            AclCreation { permission_type: 2, ..good() },
+            AclCreation { permission_type: ANY, ..good() },
+            AclCreation { permission_type: DENY, ..acl("User:x", READ, LITERAL, "c/d/t") },
+            AclCreation { permission_type: DENY, ..acl("User:x", READ, PREFIXED, "__dlq.") },
             AclCreation { host: "192.0.2.1".into(), ..good() },
             AclCreation { resource_type: CLUSTER, operation: ANY, ..good() },
             acl("User:x", 5, LITERAL, "c/d/t"),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use geminga_core::{
     Refusal,
     config::BrokerAuthMode,
-    kafka_acl::{ALTER, DESCRIBE, KafkaResource, StoredKafkaAcl, kafka_principal},
+    kafka_acl::{ALTER, DENY, DESCRIBE, KafkaResource, StoredKafkaAcl, kafka_principal},
 };
 use geminga_kafka_protocol::{
     Code,
@@ -63,10 +63,13 @@ pub(super) async fn describe(
     DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
 }
 
+/// The DENY entries come first, so that no ALLOW entry ever applies without them.
 pub(super) async fn create(client: &Client, request: CreateAclsRequest) -> CreateAclsResponse {
     let client = &*client.lent(KafkaResource::Cluster, ALTER);
-    let mut results = Vec::with_capacity(request.creations.len());
-    for mut acl in request.creations {
+    let mut results = vec![CreatedAcl::default(); request.creations.len()];
+    let mut creations = Vec::from_iter(request.creations.into_iter().enumerate());
+    creations.sort_by_key(|(_, acl)| acl.permission_type != DENY);
+    for (place, mut acl) in creations {
         if let Some(user) = user_of(client, &acl.principal) {
             acl.principal = kafka_principal(&user);
         }
@@ -78,7 +81,7 @@ pub(super) async fn create(client: &Client, request: CreateAclsRequest) -> Creat
             access.set_acl(&client.session, &client.namespace, &stored, true).await.map_err(failure)
         };
         let (error_code, error_message) = client.outcome(created.await);
-        results.push(CreatedAcl { error_code, error_message });
+        results[place] = CreatedAcl { error_code, error_message };
     }
     CreateAclsResponse { results, ..Default::default() }
 }
@@ -145,23 +148,18 @@ fn check_admin(client: &Client) -> Result<(), Failure> {
         .map_err(failure)
 }
 
-/// All entries that the client may administer.
+/// All entries that the client may administer. The DENY entries come last, so a filter deletes them after those that they limit.
 async fn entries(client: &Client) -> Result<Vec<(AclCreation, StoredKafkaAcl)>, Failure> {
     check_admin(client)?;
     let namespace = &client.namespace;
     let access = &client.kafka.services.access;
-    let (grants, others) =
-        access.administered_acls(&client.session, namespace).await.map_err(failure)?;
-    let all = grants
-        .into_iter()
-        .map(StoredKafkaAcl::Grant)
-        .chain(others.into_iter().map(StoredKafkaAcl::Entry));
+    let all = access.administered_acls(&client.session, namespace).await.map_err(failure)?;
     let entry = |stored: StoredKafkaAcl| {
         let mut acl = mapping::to_acl(&stored, namespace)?;
         acl.principal = by_login_name(client, acl.principal);
         Some((acl, stored))
     };
-    Ok(all.filter_map(entry).collect())
+    Ok(all.into_iter().filter_map(entry).collect())
 }
 
 /// In `User:NAME`, the name is the one that a client logs in with.

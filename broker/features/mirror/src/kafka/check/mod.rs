@@ -201,7 +201,8 @@ async fn of_acls(
             problems.push(acls::not_copied(acl, why));
         }
     }
-    let entries = found.wanted.values().filter(|(acl, _)| acl.principal != EVERYONE);
+    let entries =
+        found.wanted.values().filter(|(acl, it)| acl.principal != EVERYONE && !it.is_denial());
     let named = entries.filter_map(|(acl, _)| Some(principal_of(&acl.principal)?.to_string()));
     users.extend(named.filter(|name| name.starts_with("user:")));
     Ok(problems)
