@@ -193,6 +193,9 @@ pub enum PublishError {
     /// Nothing was stored, and the batches chained after this one are refused too. Send again after the promotion (MR1).
     #[error("the topic is on standby: only its mirror writes to it until it is promoted")]
     Standby,
+    /// Nothing was stored, and no further batch will be (DD7).
+    #[error("the segment is terminated")]
+    Terminated,
     /// Nothing was stored, and no further copy will be (MR5).
     #[error("the topic is not on standby, so it takes no copies")]
     Promoted,

@@ -58,6 +58,29 @@ public final class Reading extends Scenario {
         equal(List.of(), rest(from(MessageId.latest).create()));
     }
 
+    public void aTerminatedTopicRefusesProducersAndEndsAfterItsDelayedMessage() throws Exception {
+        Consumer<byte[]> consumer = consumer(SubscriptionType.Shared).subscribe();
+        Producer<byte[]> producer = unbatched().create();
+        producer.newMessage().value(bytes("delayed")).deliverAfter(2, TimeUnit.SECONDS).send();
+        MessageId last = producer.send(bytes("last"));
+        Reader<byte[]> reader = from(MessageId.earliest).create();
+        for (int call = 0; call < 2; call++) equal(last, admin.topics().terminateTopicAsync(topic).get());
+        fails(PulsarClientException.TopicTerminatedException.class, () -> producer.send(bytes("late")));
+        fails(PulsarClientException.TopicTerminatedException.class, () -> unbatched().create());
+        List<String> values = new ArrayList<>();
+        while (values.size() < 2) {
+            Message<byte[]> message = next(consumer);
+            equal(false, consumer.hasReachedEndOfTopic());
+            values.add(text(message));
+            consumer.acknowledge(message);
+        }
+        equal(Set.of("delayed", "last"), Set.copyOf(values));
+        eventually("the consumer is at the end", consumer::hasReachedEndOfTopic);
+        equal(false, reader.hasReachedEndOfTopic());
+        equal(List.of("delayed", "last"), rest(reader));
+        eventually("the reader is at the end", reader::hasReachedEndOfTopic);
+    }
+
     /** After a seek the reader connects again with its old start id. */
     public void aReaderSeeksByTime() throws Exception {
         Producer<byte[]> producer = batchesOf(2).create();

@@ -20,6 +20,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Pause before the retry when the store has no space.
 const FULL_DELAY: Duration = Duration::from_secs(5);
 
+const TERMINATED: &str =
+    "the topic was terminated, so it takes no more messages: publish to another topic";
+
 /// The reason why a call was refused, and what the caller can do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
@@ -104,6 +107,18 @@ impl Refusal {
     #[must_use]
     pub fn is_of_standby_namespace(&self) -> bool {
         self.reason == Reason::Standby && self.fact("namespace").is_some()
+    }
+
+    /// Refuses a message for a terminated segment (DD7).
+    #[must_use]
+    pub fn terminated() -> Self {
+        Self::request(TERMINATED).with("terminated", true)
+    }
+
+    /// Whether it is [`Self::terminated`]. The text decides, because a refusal inside a publish stream has no facts.
+    #[must_use]
+    pub fn is_terminated(&self) -> bool {
+        self.reason == Reason::InvalidRequest && self.message == TERMINATED
     }
 
     /// Whether a queue is full, and no consumer is about to change that.

@@ -88,6 +88,7 @@ pub fn of_publish(error: &PublishError) -> Refusal {
             refuse(Reason::LayoutChanged).with("layout_epoch", split_epoch)
         }
         PublishError::Standby => refuse(Reason::Standby).after(LOADING_DELAY),
+        PublishError::Terminated => Refusal::terminated(),
         PublishError::Promoted => refuse(Reason::InvalidRequest).with("promoted", true),
         PublishError::Busy => refuse(Reason::Busy),
         PublishError::BacklogQuota { .. } => refuse(Reason::BacklogQuota),

@@ -36,6 +36,7 @@ mod splits;
 mod standby;
 mod subscriptions;
 mod tenants;
+mod termination;
 mod topics;
 pub mod totals;
 

@@ -114,6 +114,8 @@ pub struct ConfiguredPolicies {
     pub is_log: bool,
     /// The topic is on standby, so they delete nothing yet (MR1).
     pub is_standby: bool,
+    /// The segments that take no further message (DD7).
+    pub terminated: BTreeSet<u32>,
     /// Of a topic's namespace, as it was stored at the same revision.
     pub pairing: Option<Arc<Pairing>>,
     /// From the topic's Kafka configuration.
@@ -458,6 +460,7 @@ impl Catalog {
                 holds_dirty: lowest.is_some() && topic.trims_settled,
                 ..compaction_policy(&kafka)
             };
+            let terminated = crate::termination::terminated_in(&kafka, segments);
             let deleted_below = kafka.deleted_below;
             let set = ConfiguredPolicies {
                 policies,
@@ -466,6 +469,7 @@ impl Catalog {
                 deleted_below,
                 is_log,
                 is_standby: topic.standby.is_some(),
+                terminated,
                 pairing,
                 compaction,
                 pulsar,

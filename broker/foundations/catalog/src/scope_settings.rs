@@ -23,7 +23,7 @@ const TOPIC_ANNOTATION_BYTES_MAX: usize = 16 << 10;
 /// A tenant has only annotations.
 #[derive(Debug, Default)]
 pub struct ScopeSettings {
-    /// Texts that admin tools read back. Only some of Pulsar's policies have an effect (`pulsar_policies.rs`).
+    /// Texts that admin tools read back. Only a few have an effect (`pulsar_policies.rs`, `termination.rs`).
     pub annotations: BTreeMap<String, String>,
     pub auto_creation: AutoCreation,
     /// The `expires_ms` of the durable subscriptions that Pulsar's clients and tools create.

@@ -105,6 +105,7 @@ impl Topic {
     /// SEGMENT_NOT_FOUND; INVALID_REQUEST for a modulo partitioner, or if parent or child would get no hash.
     pub fn split_point(&self, parent: u32, at: Option<u32>) -> Result<u32, Refusal> {
         self.check_writable()?;
+        self.check_may_gain_segments()?;
         let name = &self.name;
         if self.partitioner != Partitioner::Unspecified {
             return Err(Refusal::request(format!(

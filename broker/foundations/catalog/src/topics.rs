@@ -501,6 +501,9 @@ impl Catalog {
             if changed == found {
                 return Ok(found);
             }
+            if changed.segments.len() > found.segments.len() {
+                found.check_may_gain_segments()?;
+            }
             let txn = found.replaced_by(&changed);
             let gained = changed.segment_ids().skip(found.segments.len()).collect();
             self.commit_with_lists(txn, gained).await?; // whatever the outcome, the next round reads the current state

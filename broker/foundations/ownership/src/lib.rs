@@ -653,7 +653,7 @@ impl Ownership {
         if topic.standby.is_some() {
             // The last owner may have taken publishes since the topic was read (MR5).
             segment.ledger().set_standby(true);
-            self.follow_promotion(&segment).await?;
+            self.follow_stored_topic(&segment).await?;
         }
         // Missing cursors are created before the segment is served, and before a policy trims it (C6).
         cursors::restore(&parts.catalog, &segment, subscriptions).await?;

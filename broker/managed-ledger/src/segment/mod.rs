@@ -44,6 +44,7 @@ mod split;
 mod standby;
 mod states;
 mod storage;
+mod termination;
 mod traffic;
 mod transactions;
 mod trims;
@@ -126,6 +127,7 @@ pub(crate) struct Shared {
     errors: Mutex<offload::StepErrors>,
     is_compacting: AtomicBool,
     is_standby: AtomicBool,
+    is_terminated: AtomicBool,
     /// See [`ManagedLedger::note_copied`].
     copied_to: AtomicU64,
     /// The id of a batch of this log, so that a copy which ends with it is checked without a read.
@@ -301,6 +303,7 @@ pub(crate) fn start(
         errors: Mutex::default(),
         is_compacting: AtomicBool::new(false),
         is_standby: AtomicBool::new(false),
+        is_terminated: AtomicBool::new(false),
         copied_to: AtomicU64::new(0),
         known_batch: Mutex::default(),
         quota_state: AtomicU8::new(quota::State::Admits as u8),

@@ -37,7 +37,8 @@ impl SegmentTask {
         if self.shared.is_standby() {
             return drop(answer.send(Err(ProducerError::Standby)));
         }
-        if open.checks_quota && self.quota.rejects() {
+        // On a terminated segment a producer opens, learns what was stored, and gets the final refusal with its next batch.
+        if open.checks_quota && self.quota.rejects() && !self.shared.is_terminated() {
             return drop(answer.send(Err(ProducerError::BacklogQuota)));
         }
         let may_write = !self.refuses_batches();
@@ -88,6 +89,9 @@ impl SegmentTask {
     fn refusal_of_new(&self, batch: &PublishBatch) -> Option<PublishError> {
         if self.shared.is_standby() {
             return Some(PublishError::Standby);
+        }
+        if self.shared.is_terminated() {
+            return Some(PublishError::Terminated);
         }
         self.refusal_of_entry(batch.expected_offset)
             .or_else(|| self.quota.refusal())

@@ -51,6 +51,9 @@ async fn admit(
     batch: &Batch,
 ) -> Result<(), Refusal> {
     segment.note_producer_call();
+    if segment.ledger().is_terminated() {
+        return Err(Refusal::terminated());
+    }
     unary::validate(shared, segment, batch).await?;
     if segment.ledger().is_over_quota() {
         let message = format!(

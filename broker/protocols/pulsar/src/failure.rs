@@ -19,6 +19,9 @@ impl Failure {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
+        if refusal.is_terminated() {
+            return Self::new(ServerError::TopicTerminatedError, refusal.message);
+        }
         let message = match refusal.reason {
             // Their messages name the next step, or their advice is for other clients.
             Reason::InvalidRequest

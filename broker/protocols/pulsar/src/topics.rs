@@ -30,6 +30,8 @@ pub(crate) struct Partition {
     pub segment: SegmentId,
     pub ledger: i64,
     pub created_at_ms: u64,
+    /// As of the lookup.
+    pub is_terminated: bool,
     /// The client names a topic without partitions, which has gained some by a split.
     is_part_of_plain_name: bool,
 }
@@ -63,6 +65,7 @@ impl Partition {
             segment,
             ledger,
             created_at_ms: topic.created_at_ms,
+            is_terminated: topic.is_terminated(segment.segment),
             is_part_of_plain_name,
         })
     }

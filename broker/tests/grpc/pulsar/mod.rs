@@ -8,6 +8,7 @@ mod keys;
 mod partitions;
 mod producers;
 mod seeks;
+mod termination;
 mod topics;
 
 use std::time::Duration;

@@ -4,6 +4,7 @@
 mod first_use;
 mod kafka_quotas;
 mod scope_settings;
+mod termination;
 pub(crate) mod topics;
 
 use geminga_auth::RequiresPermissions;

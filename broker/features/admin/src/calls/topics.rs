@@ -56,7 +56,7 @@ impl Admin {
         self.edit_topic(session, &request, topic, edit).await
     }
 
-    async fn edit_topic(
+    pub(super) async fn edit_topic(
         &self,
         session: &Session,
         request: &impl RequiresPermissions,

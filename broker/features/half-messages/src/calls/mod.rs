@@ -185,6 +185,7 @@ impl HalfMessages {
         shared.feature_level.check(since, words, shared.catalog.store()).await?;
         let topic = self.half_topic(session, &request.topic, true).await?;
         session.note_activity(ActivityName::producer(&topic.name), 1, sent.payload.len() as u64);
+        topic.check_takes_messages(segment)?;
         geminga_publish::check_rules_ahead(shared, &topic, &sent)?;
         let (nonce, traceparent) = (shared.random.u64(), sent.traceparent.clone());
         let above = shared.policies.get(&shared.catalog, Some(topic.name.namespace())).await?;

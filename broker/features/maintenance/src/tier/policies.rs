@@ -173,6 +173,10 @@ pub fn tell(
 ) {
     if let Some(set) = set {
         segment.set_limits(rates, limits_of(set));
+        // A load reads this after its takeover, and gets here before the segment is served (DD8).
+        if set.terminated.contains(&segment.id().segment) {
+            segment.ledger().terminate();
+        }
         // The broker that promoted the topic may have failed before it reached this owner (MR5).
         if !set.is_standby {
             segment.ledger().set_standby(false);

@@ -6,7 +6,6 @@ use geminga_http::HttpError;
 /// Words of Pulsar's paths, and what to do instead.
 const INSTEAD: &[(&str, &str)] = &[
     ("permissions subscriptionAuthMode", "use grants: geminga grant add PRINCIPAL ROLE SCOPE"),
-    ("terminate", "to stop producers, run: geminga policy set TOPIC --publish-messages-per-s 0"),
     (
         "internal-info backlog backlogSize",
         "run: geminga topic describe TOPIC, or geminga sub explain TOPIC SUB",

@@ -13,6 +13,7 @@ mod properties;
 mod schemas;
 mod stats;
 mod subscriptions;
+mod termination;
 mod topics;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use geminga_core::Topic;
 use geminga_http::HttpError;
 use geminga_proto::{
     admin::v1::{GetPoliciesRequest, Lag, Subscription},
@@ -110,22 +111,24 @@ pub(super) async fn internal(asked: &Asked<'_>, target: &Target) -> Answer {
     if let [one] = segments.as_slice()
         && target.segment().is_ok()
     {
-        return found(log(ledger_of(topic), one, &listed, &clients));
+        return found(log(topic, one, &listed, &clients));
     }
     let partition = |one: &Segment| {
         let name = PulsarTopic { topic: topic.name.clone(), partition: Some(one.segment) };
-        (name.to_string(), log(ledger_of(topic), one, &listed, &clients))
+        (name.to_string(), log(topic, one, &listed, &clients))
     };
     let partitions: Value = segments.iter().map(partition).collect();
     found(json!({"metadata": {"partitions": partitions_of(topic)}, "partitions": partitions}))
 }
 
 fn log(
-    ledger: u64,
+    topic: &Topic,
     segment: &Segment,
     subscriptions: &[Subscription],
     clients: &[AttachedClient],
 ) -> Value {
+    let ledger = ledger_of(topic);
+    let state = if topic.is_terminated(segment.segment) { "Terminated" } else { "LedgerOpened" };
     let before = |offset: u64| format!("{ledger}:{}", offset.cast_signed() - 1);
     let position = |subscription: &Subscription| {
         let cursor = cursors(std::slice::from_ref(segment), subscription.id).pop()?;
@@ -145,7 +148,7 @@ fn log(
     json!({
         "entriesAddedCounter": segment.published.unwrap_or_default().messages, "numberOfEntries": stored_messages, "totalSize": stored_bytes,
         "currentLedgerEntries": next_offset, "currentLedgerSize": stored_bytes, "lastConfirmedEntry": before(next_offset),
-        "ledgers": [{"ledgerId": ledger, "entries": next_offset, "size": stored_bytes}], "cursors": positions,
+        "ledgers": [{"ledgerId": ledger, "entries": next_offset, "size": stored_bytes}], "cursors": positions, "state": state,
     })
 }
 

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::{
     Answer, Asked, done, entries, exists, found, left_out, namespaces, number, permissions,
     policies::{self, Level},
-    properties, refusal, schemas, stats, subscriptions,
+    properties, refusal, schemas, stats, subscriptions, termination,
 };
 use crate::{
     names,
@@ -134,6 +134,10 @@ async fn serve_existing(asked: &Asked<'_>, target: &Target, path: &[&str]) -> An
             done()
         }
         ("DELETE", ["truncate"]) => truncate(asked, target).await,
+        ("POST", ["terminate"]) => Box::pin(termination::one(asked, target)).await,
+        ("POST", ["terminate", "partitions"]) => {
+            Box::pin(termination::partitions(asked, target)).await
+        }
         // The message id in the body names no real ledger.
         ("PUT", ["offload"]) => {
             let request = OffloadTopicRequest { topic: topic.name.to_string(), roll: false };

@@ -7,6 +7,7 @@ mod acks;
 mod calls;
 mod chunks;
 mod deliveries;
+mod end_of_topic;
 mod hash_ranges;
 mod open;
 mod partial;
@@ -30,6 +31,7 @@ use tokio::time::{sleep_until, timeout};
 
 pub(crate) use self::calls::Command;
 use self::{
+    end_of_topic::EndOfTopic,
     open::ConsumeStream,
     positions::{Log, at},
     unacked::Unacked,
@@ -166,6 +168,8 @@ impl Consumer {
 
     async fn consume(&mut self, inbox: &mut Inbox<Command>) -> Result<Ending, Refusal> {
         let client = Arc::clone(&self.log.client);
+        let (segment, mut end) = (self.log.partition.segment, EndOfTopic::of(&client));
+        let mut end_is_due = Box::pin(end.until_due(&client, segment));
         loop {
             if self.is_reader() {
                 self.announced
@@ -191,6 +195,10 @@ impl Consumer {
                         None => return Err(refusal),
                     },
                 },
+                () = &mut end_is_due => {
+                    end = Box::pin(self.check_end(end)).await;
+                    end_is_due.set(end.until_due(&client, segment));
+                }
             }
         }
     }

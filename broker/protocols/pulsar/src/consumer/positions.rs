@@ -65,6 +65,15 @@ impl Log {
         Ok((found.located.filter(contains), found.next_offset))
     }
 
+    /// Whether a reader at `from` gets no further message below `end`, not even from an open transaction.
+    pub(super) async fn has_none_between(&self, from: u64, end: u64) -> Result<bool, Refusal> {
+        if from >= end {
+            return Ok(true);
+        }
+        let found = self.locate(Some(at(Place::Offset(from)))).await?;
+        Ok(found.located.is_none() && found.stable_offset.is_some_and(|stable| stable >= end))
+    }
+
     /// The position of a seek or a start: the id's entry, or see [`means_next_batch`]. The client drops what it does not want of that entry.
     pub(super) async fn position_of(&self, id: &pb::MessageId) -> Result<ReadFrom, Refusal> {
         let from = position_of(self.partition.ledger.cast_unsigned(), (id.ledger, id.entry));

@@ -56,7 +56,7 @@ enum Ending {
     Disconnected,
     /// The client reconnects, and sends everything without a receipt again.
     Reconnect,
-    /// As `Reconnect`, and its first attempt gets this retriable error. Clients log it, and keep their sends.
+    /// As `Reconnect`, and its first attempt gets this error. Clients log a retriable one, and keep their sends.
     ReconnectAfter(Failure),
     /// As `Reconnect`, after this send has failed.
     Failed(pb::Send, Failure),
@@ -311,6 +311,10 @@ impl Producer {
         let failure = Failure::from(Refusal::new(reason, refused.message));
         let is_final = !refused.retry_safe && failure.code != ServerError::ServiceNotReady;
         self.ending = match self.sends.pop() {
+            // As in Pulsar, clients learn of it when they reconnect, and fail all their sends.
+            _ if failure.code == ServerError::TopicTerminatedError => {
+                Some(Ending::ReconnectAfter(failure))
+            }
             Some(send) if is_final => Some(Ending::Failed(send, failure)),
             // Otherwise the application would see nothing but its send timeout.
             _ if reason == Reason::NotEnoughBookies => Some(Ending::ReconnectAfter(failure)),

@@ -34,6 +34,9 @@ pub(super) async fn open(
     request: &pb::Producer,
 ) -> Result<(Producer, pb::ProducerSuccess), Failure> {
     let partition = client.retrying(|| Partition::find(client, &request.topic, true)).await?;
+    if partition.is_terminated {
+        return Err(Refusal::terminated().into());
+    }
     let (session, topic) = (client.session(), &partition.name.topic);
     let schema = schemas::registered(client, topic, request.schema.as_ref()).await?;
     let mut framings = BTreeMap::new();
