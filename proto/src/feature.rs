@@ -181,6 +181,8 @@ features! {
     MirroredLevels = 18,
     /// Every broker enforces and keeps the AMQP limits of virtual hosts and users, and RabbitMQ's global parameters are stored.
     AmqpLimits = 18,
+    /// Every owner serves `Messages.Read`. An older one would ignore its filter, and read the log instead of the compacted view.
+    ReadCalls = 18,
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Reads the native payload format, with bounded allocation even for hostile input (S5).
 
-use std::{io::Read, ops::Range};
+use std::{
+    io::{Read, Write},
+    ops::Range,
+};
 
 use bytes::{Buf, Bytes};
 use prost::{
@@ -210,6 +213,23 @@ fn next_record(rest: &mut impl Buf) -> Result<Option<usize>, Damaged> {
         };
     }
     Ok(None)
+}
+
+/// A payload in a frame of this codec. None if that would be no smaller.
+#[must_use]
+pub fn compress(codec: Codec, plain: &[u8]) -> Option<Bytes> {
+    let packed = match codec {
+        Codec::Unspecified => return None,
+        Codec::Lz4 => {
+            let mut encoder =
+                lz4_flex::frame::FrameEncoder::new(Vec::with_capacity(plain.len() / 2));
+            encoder.write_all(plain).ok()?;
+            encoder.finish().ok()?
+        }
+        Codec::Zstd => zstd::bulk::compress(plain, 1).ok()?,
+    };
+    // The buffer's spare capacity would stay in the cache with the batch.
+    (packed.len() < plain.len()).then(|| Bytes::copy_from_slice(&packed))
 }
 
 fn read_all(from: impl Read, declared: usize) -> Result<Bytes, Damaged> {

@@ -40,6 +40,7 @@ mod pulsar;
 mod pulsar_admin;
 mod queues;
 mod read_counts;
+mod reads;
 mod reasons;
 mod relay;
 mod remoting;

@@ -6,10 +6,12 @@ use geminga_proto::{
     Feature,
     admin::v1::{CreateTopicRequest, DescribeTopicRequest, UpdateTopicRequest},
     reason::Reason,
+    records,
     v1::{
-        AccessMode, Batch, Message, OpenPublish, Partitioner, Record, RecordBatch,
-        SchemaValidation, SendRequest, SendResponse, Sent, messages_client::MessagesClient,
-        publish_frame::Frame, publish_reply::Reply,
+        AccessMode, Batch, Codec, CompressedMessages, Header, Message, MessageList, OpenPublish,
+        Partitioner, PeekRequest, ReadFrom, ReadRequest, Record, RecordBatch, SchemaValidation,
+        SendRequest, SendResponse, Sent, messages_client::MessagesClient, publish_frame::Frame,
+        publish_reply::Reply, read_from, read_request,
     },
 };
 use prost::Message as _;
@@ -19,6 +21,7 @@ use crate::{
     harness::{Client, Cluster, Pair, batch, eventually, fact, refused},
     messages::{self, message, sending},
     newer::kill_and_hold_level,
+    reads::{read_all, reading},
     schemas::avro,
     splitting::{split, unordered},
     transactions::NAMESPACE,
@@ -248,4 +251,83 @@ async fn amqp_connections_spread_over_a_split_queue_and_each_keeps_to_one_segmen
     until_in_layout(&client, 3).await;
     publish(&[&one, &old, &other]).await;
     assert_eq!(counts(&client).await[..2], [50, 20]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_that_takes_over_a_name_numbers_above_the_earlier_one_and_stops_it() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 2).await;
+    let taking_over = SendRequest { producer_name: "app".into(), ..asking_for_epoch() };
+    let opened = send(&client, taking_over.clone()).await;
+    assert!(opened.next_sequence > 0 && opened.layout_epoch == 1, "{opened:?}");
+    // As if the clock had been far ahead then.
+    let earlier = opened.next_sequence + (1 << 50);
+    assert_all(&send(&client, call(earlier, 1)).await, is_new);
+
+    let later = send(&client, taking_over).await.next_sequence;
+    assert_all(&send(&client, call(later, 1)).await, is_new);
+    assert_all(&send(&client, call(later, 1)).await, |sent| sent.duplicate);
+    let overtaken = send(&client, call(earlier + 20, 1)).await;
+    assert_all(&overtaken, |sent| sent.reason == Reason::SequenceConflict.as_str());
+    assert_eq!(counts(&client).await.iter().sum::<u64>(), 40);
+}
+
+fn compressed(codec: Codec, messages: &[Message]) -> CompressedMessages {
+    let plain = MessageList { messages: messages.to_vec() }.encode_to_vec();
+    CompressedMessages {
+        codec: codec.into(),
+        uncompressed_size: plain.len() as u32,
+        count: messages.len() as u32,
+        payload: records::compress(codec, &plain).expect("smaller"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_messages_are_stored_with_their_codec_and_come_back_whole() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    assert!(send(&client, asking_for_epoch()).await.takes_compressed);
+    // Both below and above the size that is inflated on other threads.
+    for (codec, bytes) in [(Codec::Lz4, 1_000), (Codec::Zstd, 600_000)] {
+        let sent = vec![Message { priority: Some(3), ..message("k", "v".repeat(bytes)) }; 2];
+        let request = SendRequest { compressed: Some(compressed(codec, &sent)), ..sending([]) };
+        let response = send(&client, request).await;
+        assert_all(&response, is_new);
+        let offset = response.receipts[0].offset.expect("reported");
+
+        let from = Some(ReadFrom { from: Some(read_from::From::Offset(offset)) });
+        let peek = PeekRequest { topic: TOPIC.into(), from, ..PeekRequest::default() };
+        let peeked = client.subscriber().peek(peek).await.expect("peeked").into_inner();
+        assert_eq!(peeked.deliveries[0].codec(), codec);
+        let start = Some(read_request::Start::Offset(offset));
+        let all = read_all(&client, ReadRequest { start, ..reading() }).await;
+        assert_eq!(all.into_iter().filter_map(|one| one.message).collect::<Vec<_>>(), sent);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_messages_that_differ_from_their_description_or_exceed_a_limit_store_nothing() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let good = compressed(Codec::Zstd, &[message("k", "v".repeat(1_000))]);
+    let headers = Message { other_headers: vec![Header::default(); 100_001], ..Message::default() };
+    for (bad, reason) in [
+        (CompressedMessages { count: 2, ..good.clone() }, Reason::InvalidRequest),
+        (CompressedMessages { codec: 9, ..good.clone() }, Reason::InvalidRequest),
+        (CompressedMessages { uncompressed_size: 10, ..good.clone() }, Reason::InvalidRequest),
+        (
+            CompressedMessages { uncompressed_size: 1 << 30, ..good.clone() },
+            Reason::MessageTooLarge,
+        ),
+        (compressed(Codec::Lz4, &[headers]), Reason::InvalidRequest),
+    ] {
+        let request = SendRequest { compressed: Some(bad), ..sending([]) };
+        assert_eq!(refused(messages::send(&client, request).await), reason);
+    }
+    let both = SendRequest { compressed: Some(good), ..sending([message("k", "v")]) };
+    assert_eq!(refused(messages::send(&client, both).await), Reason::InvalidRequest);
+    assert_eq!(counts(&client).await, [0]);
 }

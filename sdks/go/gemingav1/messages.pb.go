@@ -150,7 +150,9 @@ type SendRequest struct {
 	// With `producer_name`: keys choose their segments by exactly this layout, so that they follow splits and a repeated call goes the
 	// same way. It is 1 at first, and then that of the last response. Such a call gets receipts even if nothing was stored, and without
 	// messages it only asks for the epoch. 0: a name's keys ignore splits. Since feature level 17.
-	LayoutEpoch   uint64 `protobuf:"varint,7,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
+	LayoutEpoch uint64 `protobuf:"varint,7,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
+	// Instead of `messages`, for a broker that has answered with `takes_compressed`. The messages are stored with the same codec.
+	Compressed    *CompressedMessages `protobuf:"bytes,8,opt,name=compressed,proto3,oneof" json:"compressed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,18 +236,145 @@ func (x *SendRequest) GetLayoutEpoch() uint64 {
 	return 0
 }
 
+func (x *SendRequest) GetCompressed() *CompressedMessages {
+	if x != nil {
+		return x.Compressed
+	}
+	return nil
+}
+
+// The limits of `SendRequest.messages` apply after decompression.
+type CompressedMessages struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Codec Codec                  `protobuf:"varint,1,opt,name=codec,proto3,enum=geminga.v1.Codec" json:"codec,omitempty"`
+	// The size of the encoded `MessageList` in bytes, and the number of its messages.
+	UncompressedSize uint32 `protobuf:"varint,2,opt,name=uncompressed_size,json=uncompressedSize,proto3" json:"uncompressed_size,omitempty"`
+	Count            uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// A `MessageList` in a frame of the codec. A zstd frame may have a window of at most 8 MiB.
+	Payload       []byte `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompressedMessages) Reset() {
+	*x = CompressedMessages{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompressedMessages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompressedMessages) ProtoMessage() {}
+
+func (x *CompressedMessages) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompressedMessages.ProtoReflect.Descriptor instead.
+func (*CompressedMessages) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CompressedMessages) GetCodec() Codec {
+	if x != nil {
+		return x.Codec
+	}
+	return Codec_CODEC_UNSPECIFIED
+}
+
+func (x *CompressedMessages) GetUncompressedSize() uint32 {
+	if x != nil {
+		return x.UncompressedSize
+	}
+	return 0
+}
+
+func (x *CompressedMessages) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *CompressedMessages) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+type MessageList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Messages      []*Message             `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MessageList) Reset() {
+	*x = MessageList{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageList) ProtoMessage() {}
+
+func (x *MessageList) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessageList.ProtoReflect.Descriptor instead.
+func (*MessageList) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *MessageList) GetMessages() []*Message {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
 type SendResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Receipts []*Sent                `protobuf:"bytes,1,rep,name=receipts,proto3" json:"receipts,omitempty"` // in the order of the messages
 	// If the request had one: the epoch for the next new call.
-	LayoutEpoch   uint64 `protobuf:"varint,2,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
+	LayoutEpoch uint64 `protobuf:"varint,2,opt,name=layout_epoch,json=layoutEpoch,proto3" json:"layout_epoch,omitempty"`
+	// This broker knows `compressed`. One that does not treats such a call as one without messages, and stores nothing.
+	TakesCompressed bool `protobuf:"varint,3,opt,name=takes_compressed,json=takesCompressed,proto3" json:"takes_compressed,omitempty"`
+	// The answer to a call with `producer_name` and `layout_epoch`, but without messages and `first_sequence`: the first number of a
+	// producer that takes the name over. It is far above the numbers of the name's earlier producers, even of one that still runs.
+	NextSequence  uint64 `protobuf:"varint,4,opt,name=next_sequence,json=nextSequence,proto3" json:"next_sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[2]
+	mi := &file_geminga_v1_messages_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +386,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[2]
+	mi := &file_geminga_v1_messages_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +399,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{2}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SendResponse) GetReceipts() []*Sent {
@@ -283,6 +412,20 @@ func (x *SendResponse) GetReceipts() []*Sent {
 func (x *SendResponse) GetLayoutEpoch() uint64 {
 	if x != nil {
 		return x.LayoutEpoch
+	}
+	return 0
+}
+
+func (x *SendResponse) GetTakesCompressed() bool {
+	if x != nil {
+		return x.TakesCompressed
+	}
+	return false
+}
+
+func (x *SendResponse) GetNextSequence() uint64 {
+	if x != nil {
+		return x.NextSequence
 	}
 	return 0
 }
@@ -314,7 +457,7 @@ type Sent struct {
 
 func (x *Sent) Reset() {
 	*x = Sent{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[3]
+	mi := &file_geminga_v1_messages_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +469,7 @@ func (x *Sent) String() string {
 func (*Sent) ProtoMessage() {}
 
 func (x *Sent) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[3]
+	mi := &file_geminga_v1_messages_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +482,7 @@ func (x *Sent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sent.ProtoReflect.Descriptor instead.
 func (*Sent) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{3}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Sent) GetReason() string {
@@ -436,7 +579,7 @@ type RequestCall struct {
 
 func (x *RequestCall) Reset() {
 	*x = RequestCall{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	mi := &file_geminga_v1_messages_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +591,7 @@ func (x *RequestCall) String() string {
 func (*RequestCall) ProtoMessage() {}
 
 func (x *RequestCall) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[4]
+	mi := &file_geminga_v1_messages_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +604,7 @@ func (x *RequestCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestCall.ProtoReflect.Descriptor instead.
 func (*RequestCall) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{4}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RequestCall) GetTopic() string {
@@ -502,7 +645,7 @@ type RequestReply struct {
 
 func (x *RequestReply) Reset() {
 	*x = RequestReply{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	mi := &file_geminga_v1_messages_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +657,7 @@ func (x *RequestReply) String() string {
 func (*RequestReply) ProtoMessage() {}
 
 func (x *RequestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[5]
+	mi := &file_geminga_v1_messages_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +670,7 @@ func (x *RequestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestReply.ProtoReflect.Descriptor instead.
 func (*RequestReply) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{5}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RequestReply) GetMessage() *Message {
@@ -535,6 +678,320 @@ func (x *RequestReply) GetMessage() *Message {
 		return x.Message
 	}
 	return nil
+}
+
+// A reader repeats its request with the `position` of the last response.
+type ReadRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	// Absent: the oldest retained message. A segment that the topic gains later is read from its first message.
+	//
+	// Types that are valid to be assigned to Start:
+	//
+	//	*ReadRequest_Position
+	//	*ReadRequest_Offset
+	//	*ReadRequest_TimeMs
+	//	*ReadRequest_Latest
+	Start isReadRequest_Start `protobuf_oneof:"start"`
+	// Only messages for which this condition is true are returned.
+	Filter string `protobuf:"bytes,6,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Below a segment's compaction horizon, only the latest message of each key is returned.
+	Compacted bool `protobuf:"varint,7,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	// Empty: all.
+	Segments      []uint32 `protobuf:"varint,8,rep,packed,name=segments,proto3" json:"segments,omitempty"`
+	MessagesMax   uint32   `protobuf:"varint,9,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"` // at most 1,000; 0: 100
+	WaitMs        uint64   `protobuf:"varint,10,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`               // at most 30,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest) Reset() {
+	*x = ReadRequest{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest) ProtoMessage() {}
+
+func (x *ReadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
+func (*ReadRequest) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ReadRequest) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *ReadRequest) GetStart() isReadRequest_Start {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *ReadRequest) GetPosition() []byte {
+	if x != nil {
+		if x, ok := x.Start.(*ReadRequest_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest) GetOffset() uint64 {
+	if x != nil {
+		if x, ok := x.Start.(*ReadRequest_Offset); ok {
+			return x.Offset
+		}
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetTimeMs() uint64 {
+	if x != nil {
+		if x, ok := x.Start.(*ReadRequest_TimeMs); ok {
+			return x.TimeMs
+		}
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetLatest() bool {
+	if x != nil {
+		if x, ok := x.Start.(*ReadRequest_Latest); ok {
+			return x.Latest
+		}
+	}
+	return false
+}
+
+func (x *ReadRequest) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *ReadRequest) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
+}
+
+func (x *ReadRequest) GetSegments() []uint32 {
+	if x != nil {
+		return x.Segments
+	}
+	return nil
+}
+
+func (x *ReadRequest) GetMessagesMax() uint32 {
+	if x != nil {
+		return x.MessagesMax
+	}
+	return 0
+}
+
+func (x *ReadRequest) GetWaitMs() uint64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+type isReadRequest_Start interface {
+	isReadRequest_Start()
+}
+
+type ReadRequest_Position struct {
+	// From a response. Refused with TOPIC_NOT_FOUND if its topic was deleted, even if another one has the name now.
+	Position []byte `protobuf:"bytes,2,opt,name=position,proto3,oneof"`
+}
+
+type ReadRequest_Offset struct {
+	// In each segment this offset, or the oldest retained one after it, or the segment's end if that is lower.
+	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3,oneof"`
+}
+
+type ReadRequest_TimeMs struct {
+	// The first message published at or after this time; milliseconds since the Unix epoch.
+	TimeMs uint64 `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3,oneof"`
+}
+
+type ReadRequest_Latest struct {
+	// True: the first message published from now on.
+	Latest bool `protobuf:"varint,5,opt,name=latest,proto3,oneof"`
+}
+
+func (*ReadRequest_Position) isReadRequest_Start() {}
+
+func (*ReadRequest_Offset) isReadRequest_Start() {}
+
+func (*ReadRequest_TimeMs) isReadRequest_Start() {}
+
+func (*ReadRequest_Latest) isReadRequest_Start() {}
+
+// Smaller than 4 MiB, the default limit of gRPC clients, unless it has only one message.
+type ReadResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of each segment, and of each key across splits.
+	Messages []*ReadMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// The start of the next call, also after a response without messages. It is opaque, does not expire, and is valid at every broker.
+	Position []byte `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// The position is behind all messages that could be read when the call began.
+	AtEnd         bool `protobuf:"varint,3,opt,name=at_end,json=atEnd,proto3" json:"at_end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadResponse) Reset() {
+	*x = ReadResponse{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadResponse) ProtoMessage() {}
+
+func (x *ReadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
+func (*ReadResponse) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReadResponse) GetMessages() []*ReadMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *ReadResponse) GetPosition() []byte {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *ReadResponse) GetAtEnd() bool {
+	if x != nil {
+		return x.AtEnd
+	}
+	return false
+}
+
+type ReadMessage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent if it cannot be decoded.
+	Message       *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	Segment       uint32   `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	Offset        uint64   `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	PublishTimeMs uint64   `protobuf:"varint,4,opt,name=publish_time_ms,json=publishTimeMs,proto3" json:"publish_time_ms,omitempty"`
+	// The reason why it cannot be decoded.
+	Damage        string `protobuf:"bytes,5,opt,name=damage,proto3" json:"damage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadMessage) Reset() {
+	*x = ReadMessage{}
+	mi := &file_geminga_v1_messages_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadMessage) ProtoMessage() {}
+
+func (x *ReadMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_geminga_v1_messages_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadMessage.ProtoReflect.Descriptor instead.
+func (*ReadMessage) Descriptor() ([]byte, []int) {
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReadMessage) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *ReadMessage) GetSegment() uint32 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *ReadMessage) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ReadMessage) GetPublishTimeMs() uint64 {
+	if x != nil {
+		return x.PublishTimeMs
+	}
+	return 0
+}
+
+func (x *ReadMessage) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
 }
 
 type ReceiveRequest struct {
@@ -557,7 +1014,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[6]
+	mi := &file_geminga_v1_messages_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +1026,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[6]
+	mi := &file_geminga_v1_messages_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +1039,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{6}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReceiveRequest) GetTopic() string {
@@ -644,7 +1101,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[7]
+	mi := &file_geminga_v1_messages_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +1113,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[7]
+	mi := &file_geminga_v1_messages_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +1126,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{7}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReceiveResponse) GetMessages() []*Received {
@@ -696,7 +1153,7 @@ type Received struct {
 
 func (x *Received) Reset() {
 	*x = Received{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	mi := &file_geminga_v1_messages_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +1165,7 @@ func (x *Received) String() string {
 func (*Received) ProtoMessage() {}
 
 func (x *Received) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[8]
+	mi := &file_geminga_v1_messages_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +1178,7 @@ func (x *Received) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Received.ProtoReflect.Descriptor instead.
 func (*Received) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{8}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Received) GetMessage() *Message {
@@ -790,7 +1247,7 @@ type DoneRequest struct {
 
 func (x *DoneRequest) Reset() {
 	*x = DoneRequest{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	mi := &file_geminga_v1_messages_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +1259,7 @@ func (x *DoneRequest) String() string {
 func (*DoneRequest) ProtoMessage() {}
 
 func (x *DoneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[9]
+	mi := &file_geminga_v1_messages_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +1272,7 @@ func (x *DoneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest.ProtoReflect.Descriptor instead.
 func (*DoneRequest) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DoneRequest) GetTopic() string {
@@ -876,7 +1333,7 @@ type DoneResponse struct {
 
 func (x *DoneResponse) Reset() {
 	*x = DoneResponse{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[10]
+	mi := &file_geminga_v1_messages_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +1345,7 @@ func (x *DoneResponse) String() string {
 func (*DoneResponse) ProtoMessage() {}
 
 func (x *DoneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[10]
+	mi := &file_geminga_v1_messages_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1358,7 @@ func (x *DoneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneResponse.ProtoReflect.Descriptor instead.
 func (*DoneResponse) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{10}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DoneResponse) GetOutcomes() []*Outcome {
@@ -925,7 +1382,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[11]
+	mi := &file_geminga_v1_messages_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1394,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[11]
+	mi := &file_geminga_v1_messages_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1407,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{11}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Outcome) GetId() string {
@@ -997,7 +1454,7 @@ type DoneRequest_Release struct {
 
 func (x *DoneRequest_Release) Reset() {
 	*x = DoneRequest_Release{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[14]
+	mi := &file_geminga_v1_messages_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1466,7 @@ func (x *DoneRequest_Release) String() string {
 func (*DoneRequest_Release) ProtoMessage() {}
 
 func (x *DoneRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[14]
+	mi := &file_geminga_v1_messages_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1479,7 @@ func (x *DoneRequest_Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Release.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Release) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 0}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *DoneRequest_Release) GetId() string {
@@ -1064,7 +1521,7 @@ type DoneRequest_Reject struct {
 
 func (x *DoneRequest_Reject) Reset() {
 	*x = DoneRequest_Reject{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[15]
+	mi := &file_geminga_v1_messages_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1533,7 @@ func (x *DoneRequest_Reject) String() string {
 func (*DoneRequest_Reject) ProtoMessage() {}
 
 func (x *DoneRequest_Reject) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[15]
+	mi := &file_geminga_v1_messages_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1546,7 @@ func (x *DoneRequest_Reject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Reject.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Reject) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 1}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{14, 1}
 }
 
 func (x *DoneRequest_Reject) GetId() string {
@@ -1117,7 +1574,7 @@ type DoneRequest_Extend struct {
 
 func (x *DoneRequest_Extend) Reset() {
 	*x = DoneRequest_Extend{}
-	mi := &file_geminga_v1_messages_proto_msgTypes[16]
+	mi := &file_geminga_v1_messages_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1586,7 @@ func (x *DoneRequest_Extend) String() string {
 func (*DoneRequest_Extend) ProtoMessage() {}
 
 func (x *DoneRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_geminga_v1_messages_proto_msgTypes[16]
+	mi := &file_geminga_v1_messages_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1599,7 @@ func (x *DoneRequest_Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoneRequest_Extend.ProtoReflect.Descriptor instead.
 func (*DoneRequest_Extend) Descriptor() ([]byte, []int) {
-	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{9, 2}
+	return file_geminga_v1_messages_proto_rawDescGZIP(), []int{14, 2}
 }
 
 func (x *DoneRequest_Extend) GetId() string {
@@ -1182,7 +1639,7 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x0e_event_time_msB\x10\n" +
 	"\x0e_deliver_at_msB\v\n" +
 	"\t_priorityB\t\n" +
-	"\a_ttl_ms\"\x80\x02\n" +
+	"\a_ttl_ms\"\xd4\x02\n" +
 	"\vSendRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12/\n" +
 	"\bmessages\x18\x02 \x03(\v2\x13.geminga.v1.MessageR\bmessages\x12#\n" +
@@ -1190,12 +1647,25 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x0efirst_sequence\x18\x04 \x01(\x04R\rfirstSequence\x12\x1d\n" +
 	"\asegment\x18\x05 \x01(\rH\x00R\asegment\x88\x01\x01\x12\x10\n" +
 	"\x03txn\x18\x06 \x01(\tR\x03txn\x12!\n" +
-	"\flayout_epoch\x18\a \x01(\x04R\vlayoutEpochB\n" +
+	"\flayout_epoch\x18\a \x01(\x04R\vlayoutEpoch\x12C\n" +
 	"\n" +
-	"\b_segment\"_\n" +
+	"compressed\x18\b \x01(\v2\x1e.geminga.v1.CompressedMessagesH\x01R\n" +
+	"compressed\x88\x01\x01B\n" +
+	"\n" +
+	"\b_segmentB\r\n" +
+	"\v_compressed\"\x9a\x01\n" +
+	"\x12CompressedMessages\x12'\n" +
+	"\x05codec\x18\x01 \x01(\x0e2\x11.geminga.v1.CodecR\x05codec\x12+\n" +
+	"\x11uncompressed_size\x18\x02 \x01(\rR\x10uncompressedSize\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x18\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\">\n" +
+	"\vMessageList\x12/\n" +
+	"\bmessages\x18\x01 \x03(\v2\x13.geminga.v1.MessageR\bmessages\"\xaf\x01\n" +
 	"\fSendResponse\x12,\n" +
 	"\breceipts\x18\x01 \x03(\v2\x10.geminga.v1.SentR\breceipts\x12!\n" +
-	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\"\xb5\x03\n" +
+	"\flayout_epoch\x18\x02 \x01(\x04R\vlayoutEpoch\x12)\n" +
+	"\x10takes_compressed\x18\x03 \x01(\bR\x0ftakesCompressed\x12#\n" +
+	"\rnext_sequence\x18\x04 \x01(\x04R\fnextSequence\"\xb5\x03\n" +
 	"\x04Sent\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x1d\n" +
@@ -1221,7 +1691,30 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\x12-\n" +
 	"\x12needs_subscription\x18\x04 \x01(\bR\x11needsSubscription\"=\n" +
 	"\fRequestReply\x12-\n" +
-	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xeb\x01\n" +
+	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xa7\x02\n" +
+	"\vReadRequest\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\bposition\x18\x02 \x01(\fH\x00R\bposition\x12\x18\n" +
+	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x12\x19\n" +
+	"\atime_ms\x18\x04 \x01(\x04H\x00R\x06timeMs\x12\x18\n" +
+	"\x06latest\x18\x05 \x01(\bH\x00R\x06latest\x12\x16\n" +
+	"\x06filter\x18\x06 \x01(\tR\x06filter\x12\x1c\n" +
+	"\tcompacted\x18\a \x01(\bR\tcompacted\x12\x1a\n" +
+	"\bsegments\x18\b \x03(\rR\bsegments\x12!\n" +
+	"\fmessages_max\x18\t \x01(\rR\vmessagesMax\x12\x17\n" +
+	"\await_ms\x18\n" +
+	" \x01(\x04R\x06waitMsB\a\n" +
+	"\x05start\"v\n" +
+	"\fReadResponse\x123\n" +
+	"\bmessages\x18\x01 \x03(\v2\x17.geminga.v1.ReadMessageR\bmessages\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\fR\bposition\x12\x15\n" +
+	"\x06at_end\x18\x03 \x01(\bR\x05atEnd\"\xae\x01\n" +
+	"\vReadMessage\x12-\n" +
+	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\x12\x18\n" +
+	"\asegment\x18\x02 \x01(\rR\asegment\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12&\n" +
+	"\x0fpublish_time_ms\x18\x04 \x01(\x04R\rpublishTimeMs\x12\x16\n" +
+	"\x06damage\x18\x05 \x01(\tR\x06damage\"\xeb\x01\n" +
 	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12!\n" +
@@ -1267,12 +1760,13 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1d\n" +
 	"\n" +
-	"retry_safe\x18\x04 \x01(\bR\tretrySafe2\x82\x02\n" +
+	"retry_safe\x18\x04 \x01(\bR\tretrySafe2\xbd\x02\n" +
 	"\bMessages\x129\n" +
 	"\x04Send\x12\x17.geminga.v1.SendRequest\x1a\x18.geminga.v1.SendResponse\x12B\n" +
 	"\aReceive\x12\x1a.geminga.v1.ReceiveRequest\x1a\x1b.geminga.v1.ReceiveResponse\x129\n" +
 	"\x04Done\x12\x17.geminga.v1.DoneRequest\x1a\x18.geminga.v1.DoneResponse\x12<\n" +
-	"\aRequest\x12\x17.geminga.v1.RequestCall\x1a\x18.geminga.v1.RequestReplyB\x02P\x01b\x06proto3"
+	"\aRequest\x12\x17.geminga.v1.RequestCall\x1a\x18.geminga.v1.RequestReply\x129\n" +
+	"\x04Read\x12\x17.geminga.v1.ReadRequest\x1a\x18.geminga.v1.ReadResponseB\x02P\x01b\x06proto3"
 
 var (
 	file_geminga_v1_messages_proto_rawDescOnce sync.Once
@@ -1286,56 +1780,69 @@ func file_geminga_v1_messages_proto_rawDescGZIP() []byte {
 	return file_geminga_v1_messages_proto_rawDescData
 }
 
-var file_geminga_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_geminga_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_geminga_v1_messages_proto_goTypes = []any{
 	(*Message)(nil),             // 0: geminga.v1.Message
 	(*SendRequest)(nil),         // 1: geminga.v1.SendRequest
-	(*SendResponse)(nil),        // 2: geminga.v1.SendResponse
-	(*Sent)(nil),                // 3: geminga.v1.Sent
-	(*RequestCall)(nil),         // 4: geminga.v1.RequestCall
-	(*RequestReply)(nil),        // 5: geminga.v1.RequestReply
-	(*ReceiveRequest)(nil),      // 6: geminga.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),     // 7: geminga.v1.ReceiveResponse
-	(*Received)(nil),            // 8: geminga.v1.Received
-	(*DoneRequest)(nil),         // 9: geminga.v1.DoneRequest
-	(*DoneResponse)(nil),        // 10: geminga.v1.DoneResponse
-	(*Outcome)(nil),             // 11: geminga.v1.Outcome
-	nil,                         // 12: geminga.v1.Message.HeadersEntry
-	nil,                         // 13: geminga.v1.Sent.DetailsEntry
-	(*DoneRequest_Release)(nil), // 14: geminga.v1.DoneRequest.Release
-	(*DoneRequest_Reject)(nil),  // 15: geminga.v1.DoneRequest.Reject
-	(*DoneRequest_Extend)(nil),  // 16: geminga.v1.DoneRequest.Extend
-	(*Header)(nil),              // 17: geminga.v1.Header
-	(DurabilityLevel)(0),        // 18: geminga.v1.DurabilityLevel
+	(*CompressedMessages)(nil),  // 2: geminga.v1.CompressedMessages
+	(*MessageList)(nil),         // 3: geminga.v1.MessageList
+	(*SendResponse)(nil),        // 4: geminga.v1.SendResponse
+	(*Sent)(nil),                // 5: geminga.v1.Sent
+	(*RequestCall)(nil),         // 6: geminga.v1.RequestCall
+	(*RequestReply)(nil),        // 7: geminga.v1.RequestReply
+	(*ReadRequest)(nil),         // 8: geminga.v1.ReadRequest
+	(*ReadResponse)(nil),        // 9: geminga.v1.ReadResponse
+	(*ReadMessage)(nil),         // 10: geminga.v1.ReadMessage
+	(*ReceiveRequest)(nil),      // 11: geminga.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),     // 12: geminga.v1.ReceiveResponse
+	(*Received)(nil),            // 13: geminga.v1.Received
+	(*DoneRequest)(nil),         // 14: geminga.v1.DoneRequest
+	(*DoneResponse)(nil),        // 15: geminga.v1.DoneResponse
+	(*Outcome)(nil),             // 16: geminga.v1.Outcome
+	nil,                         // 17: geminga.v1.Message.HeadersEntry
+	nil,                         // 18: geminga.v1.Sent.DetailsEntry
+	(*DoneRequest_Release)(nil), // 19: geminga.v1.DoneRequest.Release
+	(*DoneRequest_Reject)(nil),  // 20: geminga.v1.DoneRequest.Reject
+	(*DoneRequest_Extend)(nil),  // 21: geminga.v1.DoneRequest.Extend
+	(*Header)(nil),              // 22: geminga.v1.Header
+	(Codec)(0),                  // 23: geminga.v1.Codec
+	(DurabilityLevel)(0),        // 24: geminga.v1.DurabilityLevel
 }
 var file_geminga_v1_messages_proto_depIdxs = []int32{
-	12, // 0: geminga.v1.Message.headers:type_name -> geminga.v1.Message.HeadersEntry
-	17, // 1: geminga.v1.Message.other_headers:type_name -> geminga.v1.Header
+	17, // 0: geminga.v1.Message.headers:type_name -> geminga.v1.Message.HeadersEntry
+	22, // 1: geminga.v1.Message.other_headers:type_name -> geminga.v1.Header
 	0,  // 2: geminga.v1.SendRequest.messages:type_name -> geminga.v1.Message
-	3,  // 3: geminga.v1.SendResponse.receipts:type_name -> geminga.v1.Sent
-	18, // 4: geminga.v1.Sent.level:type_name -> geminga.v1.DurabilityLevel
-	13, // 5: geminga.v1.Sent.details:type_name -> geminga.v1.Sent.DetailsEntry
-	0,  // 6: geminga.v1.RequestCall.message:type_name -> geminga.v1.Message
-	0,  // 7: geminga.v1.RequestReply.message:type_name -> geminga.v1.Message
-	8,  // 8: geminga.v1.ReceiveResponse.messages:type_name -> geminga.v1.Received
-	0,  // 9: geminga.v1.Received.message:type_name -> geminga.v1.Message
-	14, // 10: geminga.v1.DoneRequest.release:type_name -> geminga.v1.DoneRequest.Release
-	15, // 11: geminga.v1.DoneRequest.reject:type_name -> geminga.v1.DoneRequest.Reject
-	16, // 12: geminga.v1.DoneRequest.extend:type_name -> geminga.v1.DoneRequest.Extend
-	11, // 13: geminga.v1.DoneResponse.outcomes:type_name -> geminga.v1.Outcome
-	1,  // 14: geminga.v1.Messages.Send:input_type -> geminga.v1.SendRequest
-	6,  // 15: geminga.v1.Messages.Receive:input_type -> geminga.v1.ReceiveRequest
-	9,  // 16: geminga.v1.Messages.Done:input_type -> geminga.v1.DoneRequest
-	4,  // 17: geminga.v1.Messages.Request:input_type -> geminga.v1.RequestCall
-	2,  // 18: geminga.v1.Messages.Send:output_type -> geminga.v1.SendResponse
-	7,  // 19: geminga.v1.Messages.Receive:output_type -> geminga.v1.ReceiveResponse
-	10, // 20: geminga.v1.Messages.Done:output_type -> geminga.v1.DoneResponse
-	5,  // 21: geminga.v1.Messages.Request:output_type -> geminga.v1.RequestReply
-	18, // [18:22] is the sub-list for method output_type
-	14, // [14:18] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	2,  // 3: geminga.v1.SendRequest.compressed:type_name -> geminga.v1.CompressedMessages
+	23, // 4: geminga.v1.CompressedMessages.codec:type_name -> geminga.v1.Codec
+	0,  // 5: geminga.v1.MessageList.messages:type_name -> geminga.v1.Message
+	5,  // 6: geminga.v1.SendResponse.receipts:type_name -> geminga.v1.Sent
+	24, // 7: geminga.v1.Sent.level:type_name -> geminga.v1.DurabilityLevel
+	18, // 8: geminga.v1.Sent.details:type_name -> geminga.v1.Sent.DetailsEntry
+	0,  // 9: geminga.v1.RequestCall.message:type_name -> geminga.v1.Message
+	0,  // 10: geminga.v1.RequestReply.message:type_name -> geminga.v1.Message
+	10, // 11: geminga.v1.ReadResponse.messages:type_name -> geminga.v1.ReadMessage
+	0,  // 12: geminga.v1.ReadMessage.message:type_name -> geminga.v1.Message
+	13, // 13: geminga.v1.ReceiveResponse.messages:type_name -> geminga.v1.Received
+	0,  // 14: geminga.v1.Received.message:type_name -> geminga.v1.Message
+	19, // 15: geminga.v1.DoneRequest.release:type_name -> geminga.v1.DoneRequest.Release
+	20, // 16: geminga.v1.DoneRequest.reject:type_name -> geminga.v1.DoneRequest.Reject
+	21, // 17: geminga.v1.DoneRequest.extend:type_name -> geminga.v1.DoneRequest.Extend
+	16, // 18: geminga.v1.DoneResponse.outcomes:type_name -> geminga.v1.Outcome
+	1,  // 19: geminga.v1.Messages.Send:input_type -> geminga.v1.SendRequest
+	11, // 20: geminga.v1.Messages.Receive:input_type -> geminga.v1.ReceiveRequest
+	14, // 21: geminga.v1.Messages.Done:input_type -> geminga.v1.DoneRequest
+	6,  // 22: geminga.v1.Messages.Request:input_type -> geminga.v1.RequestCall
+	8,  // 23: geminga.v1.Messages.Read:input_type -> geminga.v1.ReadRequest
+	4,  // 24: geminga.v1.Messages.Send:output_type -> geminga.v1.SendResponse
+	12, // 25: geminga.v1.Messages.Receive:output_type -> geminga.v1.ReceiveResponse
+	15, // 26: geminga.v1.Messages.Done:output_type -> geminga.v1.DoneResponse
+	7,  // 27: geminga.v1.Messages.Request:output_type -> geminga.v1.RequestReply
+	9,  // 28: geminga.v1.Messages.Read:output_type -> geminga.v1.ReadResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_geminga_v1_messages_proto_init() }
@@ -1346,15 +1853,21 @@ func file_geminga_v1_messages_proto_init() {
 	file_geminga_v1_common_proto_init()
 	file_geminga_v1_messages_proto_msgTypes[0].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[1].OneofWrappers = []any{}
-	file_geminga_v1_messages_proto_msgTypes[3].OneofWrappers = []any{}
-	file_geminga_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
+	file_geminga_v1_messages_proto_msgTypes[5].OneofWrappers = []any{}
+	file_geminga_v1_messages_proto_msgTypes[8].OneofWrappers = []any{
+		(*ReadRequest_Position)(nil),
+		(*ReadRequest_Offset)(nil),
+		(*ReadRequest_TimeMs)(nil),
+		(*ReadRequest_Latest)(nil),
+	}
+	file_geminga_v1_messages_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_geminga_v1_messages_proto_rawDesc), len(file_geminga_v1_messages_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

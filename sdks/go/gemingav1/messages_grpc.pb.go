@@ -25,6 +25,7 @@ const (
 	Messages_Receive_FullMethodName = "/geminga.v1.Messages/Receive"
 	Messages_Done_FullMethodName    = "/geminga.v1.Messages/Done"
 	Messages_Request_FullMethodName = "/geminga.v1.Messages/Request"
+	Messages_Read_FullMethodName    = "/geminga.v1.Messages/Read"
 )
 
 // MessagesClient is the client API for Messages service.
@@ -43,6 +44,9 @@ type MessagesClient interface {
 	// Stores a message with the address of an inbox in its header `reply-to`, and returns the first message that is sent there. A
 	// consumer replies with `Send`, with that address as the topic. Since feature level 14.
 	Request(ctx context.Context, in *RequestCall, opts ...grpc.CallOption) (*RequestReply, error)
+	// Reads stored messages without a subscription, and keeps no state. Returns as soon as there is at least one, or empty after
+	// `wait_ms`. Since feature level 18.
+	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
 }
 
 type messagesClient struct {
@@ -93,6 +97,16 @@ func (c *messagesClient) Request(ctx context.Context, in *RequestCall, opts ...g
 	return out, nil
 }
 
+func (c *messagesClient) Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadResponse)
+	err := c.cc.Invoke(ctx, Messages_Read_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MessagesServer is the server API for Messages service.
 // All implementations must embed UnimplementedMessagesServer
 // for forward compatibility.
@@ -109,6 +123,9 @@ type MessagesServer interface {
 	// Stores a message with the address of an inbox in its header `reply-to`, and returns the first message that is sent there. A
 	// consumer replies with `Send`, with that address as the topic. Since feature level 14.
 	Request(context.Context, *RequestCall) (*RequestReply, error)
+	// Reads stored messages without a subscription, and keeps no state. Returns as soon as there is at least one, or empty after
+	// `wait_ms`. Since feature level 18.
+	Read(context.Context, *ReadRequest) (*ReadResponse, error)
 	mustEmbedUnimplementedMessagesServer()
 }
 
@@ -130,6 +147,9 @@ func (UnimplementedMessagesServer) Done(context.Context, *DoneRequest) (*DoneRes
 }
 func (UnimplementedMessagesServer) Request(context.Context, *RequestCall) (*RequestReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Request not implemented")
+}
+func (UnimplementedMessagesServer) Read(context.Context, *ReadRequest) (*ReadResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Read not implemented")
 }
 func (UnimplementedMessagesServer) mustEmbedUnimplementedMessagesServer() {}
 func (UnimplementedMessagesServer) testEmbeddedByValue()                  {}
@@ -224,6 +244,24 @@ func _Messages_Request_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Messages_Read_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagesServer).Read(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Messages_Read_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagesServer).Read(ctx, req.(*ReadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Messages_ServiceDesc is the grpc.ServiceDesc for Messages service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -246,6 +284,10 @@ var Messages_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Request",
 			Handler:    _Messages_Request_Handler,
+		},
+		{
+			MethodName: "Read",
+			Handler:    _Messages_Read_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -32,8 +32,8 @@ use geminga_proto::{
     v1::{
         CheckHalfRequest, CommitHalfRequest, DoneRequest, ExpiredAction, ExplainRequest,
         ListHalfRequest, OpenConsume, OpenPublish, PeekRequest, PrepareHalfRequest, PublishRequest,
-        PullRequest, ReceiveRequest, RecoverTransactionsRequest, RollbackHalfRequest, SeekRequest,
-        SendRequest, SettleRequest, WatchRequest, WatchTopicsRequest,
+        PullRequest, ReadRequest, ReceiveRequest, RecoverTransactionsRequest, RollbackHalfRequest,
+        SeekRequest, SendRequest, SettleRequest, WatchRequest, WatchTopicsRequest,
     },
 };
 
@@ -151,6 +151,7 @@ table! {
     OpenPublish                 => |r| Publish,  topic(&r.topic)?;
     PullRequest                 => |r| Consume,  subscription(&r.topic, &r.subscription)?;
     ReceiveRequest              => |r| Consume,  subscription(&r.topic, &r.subscription)?;
+    ReadRequest                 => |r| Consume,  topic(&r.topic)?;
     PeekRequest                 => |r| Consume,  peeked(r)?;
     SearchMessagesRequest       => |r| Consume,  topic(&r.topic)?;
     DescribeMessageRequest      => |r| Consume,  topic(&r.topic)?;

@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! send.rs     parts.rs: a batch for each segment ─► publish
+//! compressed.rs  a compressed call ─► messages; a batch ─► its codec
+//! takeover.rs a name's last sequences ─► the first one of its next producer
+//! read/       a position ─► the segments' owners ─► messages, and the next position
 //! receive.rs  pull.rs ─► messages, each with one id
 //! done.rs     ids ─► a settle for each delivery and verb
 //! unsent.rs   a dropped call ─► done.rs
@@ -15,11 +18,13 @@
 
 mod batches;
 mod calls;
+mod compressed;
 mod done;
 mod fields;
 mod metrics;
 mod parts;
 mod pull;
+mod read;
 mod recall;
 mod receive;
 mod received_id;
@@ -27,6 +32,7 @@ mod request;
 mod schedule;
 mod seen;
 mod send;
+mod takeover;
 mod unsent;
 
 use std::sync::Arc;

@@ -21,7 +21,7 @@ struct OfOutcome {
 
 geminga_runtime::metrics! {
     pub struct MessageMetrics {
-        /// `call`: send, receive, done or request.
+        /// `call`: send, receive, done, request or read.
         pub messages_calls: Family<CallOf, Counter> = "geminga_broker_messages_calls", "Calls to the Messages service, over gRPC or REST";
         pub scheduled: Counter = "geminga_broker_scheduled_messages", "Scheduled messages that were stored";
         requests: Family<OfOutcome, Counter> = "geminga_requests_ended", "Request calls that ended; outcome is replied, no_reply or failed";

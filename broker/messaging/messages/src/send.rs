@@ -23,6 +23,7 @@ use geminga_subscriptions::publish_anywhere;
 use crate::{
     CONCURRENT, Messages, OutgoingMessage, at_most,
     batches::batch_of,
+    compressed::compress,
     parts::{Part, split},
     sent,
 };
@@ -189,7 +190,8 @@ fn response(
             receipts[place] = sent;
         }
     }
-    Ok(SendResponse { receipts, layout_epoch: if names_layout { latest_epoch } else { 0 } })
+    let layout_epoch = if names_layout { latest_epoch } else { 0 };
+    Ok(SendResponse { receipts, layout_epoch, takes_compressed: true, next_sequence: 0 })
 }
 
 /// Refuses the whole call for errors that can be detected before anything is stored.
@@ -258,6 +260,10 @@ async fn store(
         }
         let sequence = |place: usize| request.first_sequence + place as u64;
         let sequences = sequence(places[0])..=sequence(places[places.len() - 1]);
+        let mut batch = batch_of(places.iter().map(|place| &messages[*place]), sequences);
+        if let Some(compressed) = &request.compressed {
+            batch = Box::pin(compress(batch, compressed.codec())).await;
+        }
         let publish = PublishRequest {
             topic: request.topic.clone(),
             segment,
@@ -265,7 +271,7 @@ async fn store(
             batch: Some(geminga_proto::v1::Batch {
                 txn: request.txn.clone(),
                 layout_epoch,
-                ..batch_of(places.iter().map(|place| &messages[*place]), sequences)
+                ..batch
             }),
             sequences_have_gaps: !request.producer_name.is_empty(),
         };

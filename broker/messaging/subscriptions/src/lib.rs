@@ -16,7 +16,8 @@
 //! - `read_budget`: the memory for messages on their way to clients;
 //! - `handle`: the signed handle of a delivery; `forwarder`: stores numbered messages in a topic or inbox;
 //! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `peek`, `delayed`, `due`, `reader` (with its `reader_throttle`): the RPCs;
-//! - `router`: dead letters for queues that the extension chooses; `reader_filter`: a reader's filter; `waiting`: counts and purges;
+//! - `router`: dead letters for queues that the extension chooses; `reader_filter`: a reader's filter; `reader_call`: a reader without a stream;
+//!   `waiting`: counts and purges;
 //! - `always_on`: dispatchers that run without clients; `inboxes`: queues in memory, with a core of their own;
 //! - `inspect`: the state of one message; `settled`: the possible causes if it is settled; `unblock`: an operator's action on it;
 //! - `stuck`: the sentences about a stuck message;
@@ -59,6 +60,7 @@ mod pull;
 mod queue_access;
 pub mod read_budget;
 mod reader;
+mod reader_call;
 mod reader_filter;
 mod reader_throttle;
 mod recall;

@@ -34,6 +34,9 @@ pub async fn read_log_here(
     segment: &Segment,
     request: &ReadLog,
 ) -> Result<LogRead, Refusal> {
+    if let Some(view) = &request.reader {
+        return Box::pin(crate::reader_call::read(shared, segment, request, view)).await;
+    }
     let ledger = segment.ledger();
     let id = (request.subscription != 0).then_some(SubscriptionId(request.subscription));
     let LogEnds { stable_offset, log_end } = LogEnds::of(segment);

@@ -225,7 +225,7 @@ pub(super) struct Reader {
 /// For a compacted reader: the horizon when it began; none for one that may continue an earlier stream.
 #[derive(Clone, Copy)]
 pub(super) struct Compacted {
-    since: Option<Offset>,
+    pub(super) since: Option<Offset>,
 }
 
 /// Determines the start and the mode of a reader.
@@ -250,6 +250,12 @@ pub(super) async fn begin(
         return Ok((next, Some(Compacted { since })));
     }
     Ok((offset_of(segment, open.reader).await?, None))
+}
+
+pub(super) fn superseded() -> Refusal {
+    Refusal::request(
+        "the compacted view that this reader began with was replaced too long ago: start reading again",
+    )
 }
 
 #[expect(clippy::large_enum_variant, reason = "one at a time, on the stack")]
@@ -391,10 +397,7 @@ impl Reader {
             SegmentReader::new(&self.shared.core, &self.segment, self.source(), Offset(self.next));
         let read = match reader.next(limits).await {
             Ok(read) => read,
-            Err(CompactedReadError::Superseded) => {
-                let why = "the compacted view that this reader began with was replaced too long ago: start reading again";
-                return Err(Refusal::request(why));
-            }
+            Err(CompactedReadError::Superseded) => return Err(superseded()),
             Err(CompactedReadError::Read(error)) => {
                 let refusal = storage_errors::of_read(&error);
                 let ends = matches!(

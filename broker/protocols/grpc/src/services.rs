@@ -124,6 +124,7 @@ grpc_service! {
         receive(ReceiveRequest) -> ReceiveResponse;
         done(DoneRequest) -> DoneResponse;
         request(RequestCall) -> RequestReply;
+        read(ReadRequest) -> ReadResponse;
     }
 }
 

@@ -246,6 +246,7 @@ impl GroupLog {
             only_forward: reason == GroupReadPurpose::Forward,
             client: if is_delivery { address.to_string() } else { String::new() },
             group: self.granted.clone(),
+            reader: None,
         };
         self.groups.note_read_by_offset(&self.topic).await;
         let caller = (!self.granted.is_empty()).then_some(&session.connection);

@@ -16,7 +16,7 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use crate::{Messages, OutgoingMessage, metrics::CallOf};
+use crate::{Messages, OutgoingMessage, compressed::take_messages, metrics::CallOf, takeover};
 
 impl Messages {
     /// Stores single messages. The broker routes them by key and batches them. A failure that cannot be retried aborts their
@@ -27,8 +27,15 @@ impl Messages {
         session: &'a Session,
         mut request: SendRequest,
     ) -> Result<SendResponse, Refusal> {
-        let messages: Vec<_> = request.messages.drain(..).map(OutgoingMessage::from).collect();
-        self.send_borrowed(session, &request, &messages).await
+        let mut admitted = self.admit_send(session, &request);
+        let mut messages = Vec::new();
+        if admitted.is_ok() {
+            match session.counted(take_messages(session, &mut request).await) {
+                Ok(taken) => messages = taken,
+                Err(refusal) => admitted = Err(refusal),
+            }
+        }
+        self.send_if_admitted(session, admitted, &request, &messages).await
     }
 
     /// As [`Self::send`], for a caller that may repeat the call. It sends `messages`, and ignores those in `request`.
@@ -38,7 +45,11 @@ impl Messages {
         request: &SendRequest,
         messages: &[OutgoingMessage],
     ) -> Result<SendResponse, Refusal> {
-        let admitted = match InboxAddress::parse(&request.topic) {
+        self.send_if_admitted(session, self.admit_send(session, request), request, messages).await
+    }
+
+    fn admit_send(&self, session: &Session, request: &SendRequest) -> Result<Connection, Refusal> {
+        match InboxAddress::parse(&request.topic) {
             Some(address) => {
                 self.metrics.messages_calls.get_or_create(&CallOf { call: "send" }).inc();
                 let connection = session.connection.for_request();
@@ -47,8 +58,20 @@ impl Messages {
                     .map(|()| connection)
             }
             None => self.admit_messages(session, "send", request),
-        };
+        }
+    }
+
+    async fn send_if_admitted(
+        self: &Arc<Self>,
+        session: &Session,
+        admitted: Result<Connection, Refusal>,
+        request: &SendRequest,
+        messages: &[OutgoingMessage],
+    ) -> Result<SendResponse, Refusal> {
         let sent = match admitted {
+            Ok(connection) if messages.is_empty() && takeover::is_asked(request) => {
+                session.counted(Box::pin(takeover::answer(self, &connection, request)).await)
+            }
             Ok(connection) => {
                 let bytes = messages.iter().map(OutgoingMessage::bytes).sum();
                 session.note_activity(

@@ -1,4 +1,4 @@
-//! The calls that take single messages from a subscription or an inbox, and settle them.
+//! The calls that take single messages from a topic, a subscription or an inbox, and settle them.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use geminga_core::{BoxedCall, Session};
 use geminga_proto::{
     reason::Reason,
     v1::{
-        DoneRequest, DoneResponse, Message, PullRequest, PullResponse, ReceiveRequest,
-        ReceiveResponse, RequestCall, RequestReply, SendRequest,
+        DoneRequest, DoneResponse, Message, PullRequest, PullResponse, ReadRequest, ReadResponse,
+        ReceiveRequest, ReceiveResponse, RequestCall, RequestReply, SendRequest,
     },
 };
 use geminga_runtime::boxed;
@@ -49,6 +49,17 @@ impl Messages {
     ) -> Result<ReceiveResponse, Refusal> {
         let connection = self.admit_messages(session, "receive", &request)?;
         session.counted(crate::receive(self, &connection, request).await)
+    }
+
+    /// Reads single messages without a subscription.
+    #[boxed]
+    pub async fn read<'a>(
+        self: &'a Arc<Self>,
+        session: &'a Session,
+        request: ReadRequest,
+    ) -> Result<ReadResponse, Refusal> {
+        let connection = self.admit_messages(session, "read", &request)?;
+        session.counted(crate::read::read(&self.core, &connection, &request).await)
     }
 
     /// Guards pulled messages while their call awaits something else. The signed handles in their ids authorize the releases.

@@ -35,7 +35,7 @@ class Message(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., event_time_ms: _Optional[int] = ..., deliver_at_ms: _Optional[int] = ..., other_headers: _Optional[_Iterable[_Union[_common_pb2.Header, _Mapping]]] = ..., priority: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class SendRequest(_message.Message):
-    __slots__ = ("topic", "messages", "producer_name", "first_sequence", "segment", "txn", "layout_epoch")
+    __slots__ = ("topic", "messages", "producer_name", "first_sequence", "segment", "txn", "layout_epoch", "compressed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +43,7 @@ class SendRequest(_message.Message):
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     messages: _containers.RepeatedCompositeFieldContainer[Message]
     producer_name: str
@@ -50,15 +51,38 @@ class SendRequest(_message.Message):
     segment: int
     txn: str
     layout_epoch: int
-    def __init__(self, topic: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., producer_name: _Optional[str] = ..., first_sequence: _Optional[int] = ..., segment: _Optional[int] = ..., txn: _Optional[str] = ..., layout_epoch: _Optional[int] = ...) -> None: ...
+    compressed: CompressedMessages
+    def __init__(self, topic: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., producer_name: _Optional[str] = ..., first_sequence: _Optional[int] = ..., segment: _Optional[int] = ..., txn: _Optional[str] = ..., layout_epoch: _Optional[int] = ..., compressed: _Optional[_Union[CompressedMessages, _Mapping]] = ...) -> None: ...
+
+class CompressedMessages(_message.Message):
+    __slots__ = ("codec", "uncompressed_size", "count", "payload")
+    CODEC_FIELD_NUMBER: _ClassVar[int]
+    UNCOMPRESSED_SIZE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    codec: _common_pb2.Codec
+    uncompressed_size: int
+    count: int
+    payload: bytes
+    def __init__(self, codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., count: _Optional[int] = ..., payload: _Optional[bytes] = ...) -> None: ...
+
+class MessageList(_message.Message):
+    __slots__ = ("messages",)
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[Message]
+    def __init__(self, messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ...) -> None: ...
 
 class SendResponse(_message.Message):
-    __slots__ = ("receipts", "layout_epoch")
+    __slots__ = ("receipts", "layout_epoch", "takes_compressed", "next_sequence")
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    TAKES_COMPRESSED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[Sent]
     layout_epoch: int
-    def __init__(self, receipts: _Optional[_Iterable[_Union[Sent, _Mapping]]] = ..., layout_epoch: _Optional[int] = ...) -> None: ...
+    takes_compressed: bool
+    next_sequence: int
+    def __init__(self, receipts: _Optional[_Iterable[_Union[Sent, _Mapping]]] = ..., layout_epoch: _Optional[int] = ..., takes_compressed: bool = ..., next_sequence: _Optional[int] = ...) -> None: ...
 
 class Sent(_message.Message):
     __slots__ = ("reason", "message", "retry_safe", "retry_after_ms", "segment", "offset", "duplicate", "level", "details", "repeat", "resend")
@@ -110,6 +134,54 @@ class RequestReply(_message.Message):
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     message: Message
     def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ...) -> None: ...
+
+class ReadRequest(_message.Message):
+    __slots__ = ("topic", "position", "offset", "time_ms", "latest", "filter", "compacted", "segments", "messages_max", "wait_ms")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    LATEST_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_FIELD_NUMBER: _ClassVar[int]
+    SEGMENTS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_MAX_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    position: bytes
+    offset: int
+    time_ms: int
+    latest: bool
+    filter: str
+    compacted: bool
+    segments: _containers.RepeatedScalarFieldContainer[int]
+    messages_max: int
+    wait_ms: int
+    def __init__(self, topic: _Optional[str] = ..., position: _Optional[bytes] = ..., offset: _Optional[int] = ..., time_ms: _Optional[int] = ..., latest: bool = ..., filter: _Optional[str] = ..., compacted: bool = ..., segments: _Optional[_Iterable[int]] = ..., messages_max: _Optional[int] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+
+class ReadResponse(_message.Message):
+    __slots__ = ("messages", "position", "at_end")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    AT_END_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[ReadMessage]
+    position: bytes
+    at_end: bool
+    def __init__(self, messages: _Optional[_Iterable[_Union[ReadMessage, _Mapping]]] = ..., position: _Optional[bytes] = ..., at_end: bool = ...) -> None: ...
+
+class ReadMessage(_message.Message):
+    __slots__ = ("message", "segment", "offset", "publish_time_ms", "damage")
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    PUBLISH_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    message: Message
+    segment: int
+    offset: int
+    publish_time_ms: int
+    damage: str
+    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., segment: _Optional[int] = ..., offset: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., damage: _Optional[str] = ...) -> None: ...
 
 class ReceiveRequest(_message.Message):
     __slots__ = ("topic", "subscription", "messages_max", "wait_ms", "lease_ms", "consumer_name", "expiry_counts")

@@ -55,6 +55,11 @@ class MessagesStub(object):
                 request_serializer=geminga_dot_v1_dot_messages__pb2.RequestCall.SerializeToString,
                 response_deserializer=geminga_dot_v1_dot_messages__pb2.RequestReply.FromString,
                 _registered_method=True)
+        self.Read = channel.unary_unary(
+                '/geminga.v1.Messages/Read',
+                request_serializer=geminga_dot_v1_dot_messages__pb2.ReadRequest.SerializeToString,
+                response_deserializer=geminga_dot_v1_dot_messages__pb2.ReadResponse.FromString,
+                _registered_method=True)
 
 
 class MessagesServicer(object):
@@ -91,6 +96,14 @@ class MessagesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Read(self, request, context):
+        """Reads stored messages without a subscription, and keeps no state. Returns as soon as there is at least one, or empty after
+        `wait_ms`. Since feature level 18.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MessagesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -113,6 +126,11 @@ def add_MessagesServicer_to_server(servicer, server):
                     servicer.Request,
                     request_deserializer=geminga_dot_v1_dot_messages__pb2.RequestCall.FromString,
                     response_serializer=geminga_dot_v1_dot_messages__pb2.RequestReply.SerializeToString,
+            ),
+            'Read': grpc.unary_unary_rpc_method_handler(
+                    servicer.Read,
+                    request_deserializer=geminga_dot_v1_dot_messages__pb2.ReadRequest.FromString,
+                    response_serializer=geminga_dot_v1_dot_messages__pb2.ReadResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -224,6 +242,33 @@ class Messages(object):
             '/geminga.v1.Messages/Request',
             geminga_dot_v1_dot_messages__pb2.RequestCall.SerializeToString,
             geminga_dot_v1_dot_messages__pb2.RequestReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Read(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/geminga.v1.Messages/Read',
+            geminga_dot_v1_dot_messages__pb2.ReadRequest.SerializeToString,
+            geminga_dot_v1_dot_messages__pb2.ReadResponse.FromString,
             options,
             channel_credentials,
             insecure,
