@@ -102,7 +102,7 @@ def test_a_topic_that_is_named_twice_or_assigned_to_an_unknown_broker_is_left_al
             results += side.ask("CreatePartitions", topics=topics, validate_only=False, **TIMEOUT).results
         return [error_name(result.error_code) for result in results]
 
-    refused = ["INVALID_REQUEST", "INVALID_REPLICA_ASSIGNMENT"]
+    refused = ["INVALID_REQUEST", "INVALID_REPLICATION_ASSIGNMENT"]
     expected = [*refused, "NONE", "TOPIC_ALREADY_EXISTS", "INVALID_REQUEST", *refused, "NONE"]
     assert [answers(side) for side in both] == [expected] * 2
 
