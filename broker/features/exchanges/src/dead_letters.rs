@@ -16,7 +16,7 @@ use crate::{
     delay::is_marked,
     delay_topics, hops,
     names::generated_name,
-    queues::{check_publish, unlisted},
+    queues::{check_denials, check_publish, unlisted},
     record::{AmqpMessage, Copies},
     replica::{Lease, outdated},
     routing::Route,
@@ -95,7 +95,7 @@ pub(crate) async fn choose_queues(
             key.clone_into(&mut message.routing_key);
             copies = Copies { passed: copies.passed, ..Copies::default() };
         }
-        let ((delay, Route { mut queues, hops, waits_in }), lease) =
+        let ((delay, Route { mut queues, hops, waits_in, when_due }), lease) =
             read_under(shared, namespace, |topology| {
                 let unlisted = |key: &str| {
                     unlisted(shared, namespace, key).filter(|to| reaches_topics || to.id.is_none())
@@ -118,6 +118,7 @@ pub(crate) async fn choose_queues(
         queues.retain(|to| !copies.passed.contains(&to.queue));
         if let Some(declarer) = &declarer {
             check_publish(shared, declarer.caller(), namespace, exchange, &queues)?;
+            check_denials(shared, declarer.caller(), &when_due)?;
         }
         hops::check(shared, declarer.as_ref().map(DeadLetterIdentity::caller), namespace, &hops)?;
         dropped += u64::from(queues.is_empty() && waits_in.is_empty());

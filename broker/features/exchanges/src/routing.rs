@@ -22,6 +22,8 @@ pub(crate) struct Route {
     pub hops: Vec<Arc<Hop>>,
     /// Of the exchanges that route it further when it is due.
     pub waits_in: Vec<DelayTopic>,
+    /// If it waits, the queues that it would reach by the present bindings.
+    pub when_due: Vec<Arc<Destination>>,
 }
 
 /// The topic in which the messages of a delaying exchange wait.
@@ -117,7 +119,8 @@ impl Topology {
         if route.waits_in.is_empty() {
             route
         } else {
-            Route { hops: reach(Passes::All).hops, ..route }
+            let Route { queues: when_due, hops, .. } = reach(Passes::All);
+            Route { hops, when_due, ..route }
         }
     }
 
@@ -217,6 +220,6 @@ impl Topology {
         }
         queues.sort_unstable_by(|one, other| one.topic.cmp(&other.topic));
         queues.dedup_by(|one, other| one.topic == other.topic);
-        Route { queues, hops, waits_in }
+        Route { queues, hops, waits_in, when_due: Vec::new() }
     }
 }

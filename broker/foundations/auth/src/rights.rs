@@ -129,14 +129,20 @@ impl AccessRights {
         })
     }
 
+    /// Whether a record, a grant or an entry names this principal.
+    fn knows(&self, name: &Principal) -> bool {
+        self.principals.contains_key(name)
+            || self.has_rights(name)
+            || self.kafka.has_denials_of(name)
+    }
+
     /// The user that logs in under this name, whether it exists or not. One whose own name needs escapes must be known.
     pub fn user_named(&self, login: &str) -> Result<Principal, Refusal> {
         if let Some(user) = self.login_names.get(login) {
             return Ok(user.clone());
         }
         let user = Principal::user(login)?;
-        if user.is_escaped_user() && !self.principals.contains_key(&user) && !self.has_rights(&user)
-        {
+        if user.is_escaped_user() && !self.knows(&user) {
             return Err(Refusal::new(Reason::InvalidName, "no user has this login name"));
         }
         Ok(user)
@@ -147,8 +153,7 @@ impl AccessRights {
     pub fn login_rival(&self, name: &Principal, given: &str) -> Option<(Principal, String)> {
         name.user_name().into_iter().chain([given.to_owned()]).find_map(|login| {
             let other = self.user_named(&login).ok().filter(|other| other != name)?;
-            let exists = self.principals.contains_key(&other) || self.has_rights(&other);
-            exists.then_some((other, login))
+            self.knows(&other).then_some((other, login))
         })
     }
 

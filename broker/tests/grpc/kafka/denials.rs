@@ -1,7 +1,7 @@
 //! DENY entries beside grants, and in other protocols. `tests/kafka/test_acls.py` compares their verdicts with Kafka's.
 
-use geminga_amqp::codec::{BasicPublish, ConfirmSelect, QueueBind};
-use geminga_exchanges::AmqpProperties;
+use geminga_amqp::codec::{BasicPublish, ConfirmSelect, ExchangeDeclare, QueueBind};
+use geminga_exchanges::{AmqpProperties, FieldValue};
 use geminga_proto::{
     admin::v1::{DeletePrincipalRequest, ListTopicsRequest, access_client::AccessClient},
     reason::Reason,
@@ -122,7 +122,18 @@ async fn a_denial_holds_for_a_queue_however_an_amqp_client_reaches_it() {
     for name in ["secret", "open"] {
         wire.ok(1, &amqp::queue(name)).await;
     }
-    wire.ok(1, &bind("amq.fanout")).await;
+    let arguments = amqp::table(&[("x-delayed-type", FieldValue::text("fanout"))]);
+    let later = ExchangeDeclare {
+        exchange: "later".into(),
+        kind: "x-delayed-message".into(),
+        durable: true,
+        arguments,
+        ..ExchangeDeclare::default()
+    };
+    wire.ok(1, &later).await;
+    for exchange in ["amq.fanout", "later"] {
+        wire.ok(1, &bind(exchange)).await;
+    }
     for operation in [READ, WRITE] {
         assert_eq!(
             add(&mut admin, "User:app", (DENY, operation, TOPIC, "secret")).await,
@@ -137,6 +148,17 @@ async fn a_denial_holds_for_a_queue_however_an_amqp_client_reaches_it() {
         wire.write(&amqp::message(1, &to, &AmqpProperties::default(), "x")).await;
         assert_eq!(wire.confirmed(1, 1).await, expected, "{to:?}");
     }
+    let (mut wire, to) =
+        (connect().await, BasicPublish { exchange: "later".into(), ..BasicPublish::default() });
+    let headers = Some(amqp::table(&[("x-delay", FieldValue::U8(200))]));
+    wire.write(&amqp::message(
+        1,
+        &to,
+        &AmqpProperties { headers, ..AmqpProperties::default() },
+        "x",
+    ))
+    .await;
+    assert_eq!(wire.confirmed(1, 1).await, Err(403));
     assert_eq!(connect().await.get(1, "secret").await, Err(403));
     assert_eq!(connect().await.call(1, &bind("amq.direct")).await.err(), Some(403));
 }

@@ -414,8 +414,13 @@ impl Admin {
                 .catalog
                 .subscriptions(&topic, &page(&self.core, r.page_size, r.page_token))
                 .await?;
-            let subscriptions =
-                listing.items.iter().map(|found| describe::subscription(&topic, found)).collect();
+            let shown = listing.items.iter().filter(|it| {
+                !session.hides(
+                    Action::Describe,
+                    &Scope::Subscription(topic.name.clone(), it.name.clone()),
+                )
+            });
+            let subscriptions = shown.map(|found| describe::subscription(&topic, found)).collect();
             Ok(pb::ListSubscriptionsResponse {
                 subscriptions,
                 next_page_token: listing.next_page_token,

@@ -309,7 +309,9 @@ impl ExchangesAdmin {
                 let size = size_with(&topology.policies, size);
                 let (queues, token) =
                     page_of(&topology.queues, size, &request.page_token, |name, entry| {
-                        Some(show_queue(topology, name, entry))
+                        let topic = Scope::Topic(entry.destination.topic.clone());
+                        (!self.session.hides(Action::Lookup, &topic))
+                            .then(|| show_queue(topology, name, entry))
                     })?;
                 let entry = |queue: &pb::Queue| topology.queues.get(&queue.name).cloned();
                 let entries: Vec<_> = queues.iter().filter_map(entry).collect();

@@ -92,7 +92,7 @@ impl VirtualHost {
             let route = topology.route(message, &copies, unlisted);
             Ok((topology.delay(message, &copies, &route, unlisted), route))
         });
-        let ((delay, Route { mut queues, hops, waits_in }), lease) = routed.await?;
+        let ((delay, Route { mut queues, hops, waits_in, when_due }), lease) = routed.await?;
         hops::check(shared, Some(caller), namespace, &hops)?;
         if message.exchange.is_empty() {
             if queues.is_empty() {
@@ -100,7 +100,11 @@ impl VirtualHost {
             }
             queues::check_publish(shared, caller, namespace, &message.exchange, &queues)?;
         } else {
-            queues::check_denials(shared, caller, &queues)?;
+            queues::check_denials(
+                shared,
+                caller,
+                if waits_in.is_empty() { &queues } else { &when_due },
+            )?;
         }
         for topic in &waits_in {
             queues.push(delay_topics::destination(shared, namespace, topic).await?);

@@ -16,6 +16,7 @@ use geminga_kafka_protocol::{
     messages::{AclResource, DescribeAclsRequest},
 };
 use geminga_proto::{
+    Feature,
     admin::v1::MirrorProblem,
     names::NamespaceName,
     storage::v1::{KafkaAcl, MirroredAcl, mirror_value::Part},
@@ -61,8 +62,13 @@ fn restricts(deny: &KafkaAcl, allow: &KafkaAcl) -> bool {
         && (covers(deny, &allow.resource_name) || covers(allow, &deny.resource_name))
 }
 
-/// Pure.
-fn select(resources: &[AclResource], topics: &[String], namespace: &NamespaceName) -> SourceAcls {
+/// Pure. `has_denials` says whether this cluster can store DENY entries yet.
+fn select(
+    resources: &[AclResource],
+    topics: &[String],
+    namespace: &NamespaceName,
+    has_denials: bool,
+) -> SourceAcls {
     let mut entries = Vec::new();
     for resource in resources {
         for one in &resource.acls {
@@ -74,8 +80,13 @@ fn select(resources: &[AclResource], topics: &[String], namespace: &NamespaceNam
                 operation: one.operation.into(),
                 is_enforced: false,
             };
-            let mapped = to_stored(&acl, one.permission_type, &one.host, namespace);
-            entries.push((acl, one.permission_type != ALLOW, mapped));
+            let is_denial = one.permission_type != ALLOW;
+            let mapped = if is_denial && !has_denials {
+                Err("a DENY entry cannot be stored until every node is upgraded".to_owned())
+            } else {
+                to_stored(&acl, one.permission_type, &one.host, namespace)
+            };
+            entries.push((acl, is_denial, mapped));
         }
     }
     // Whether a DENY entry is wanted depends on the ALLOW entries.
@@ -152,7 +163,8 @@ pub(crate) async fn read(
             acl.principal = kafka_principal(&user);
         }
     }
-    Ok(Some(select(&answer.resources, topics, &mirror.namespace)))
+    let has_denials = mirror.access.handle().feature_level() >= Feature::KafkaAuthorizer.level();
+    Ok(Some(select(&answer.resources, topics, &mirror.namespace, has_denials)))
 }
 
 /// Whether applications may rely on an entry here. A cleanup at the source must not lock them out.
@@ -274,11 +286,11 @@ mod tests {
             }];
             AclResource { resource_type: TOPIC, resource_name: name.into(), pattern_type, acls }
         });
-        let found = select(
-            &resources,
-            &["audit".into(), "orders".into()],
-            &NamespaceName::parse("t/n").expect("a name"),
-        );
+        let namespace = NamespaceName::parse("t/n").expect("a name");
+        let [older, found] = [false, true].map(|has_denials| {
+            select(&resources, &["audit".into(), "orders".into()], &namespace, has_denials)
+        });
+        assert!(older.wanted.values().all(|(acl, _)| acl.principal != "User:a"));
         let users = |is_denial: bool| {
             let entries = found.wanted.values().filter(|(_, it)| it.is_denial() == is_denial);
             BTreeSet::from_iter(entries.map(|(acl, _)| acl.principal.as_str()))
