@@ -30,12 +30,6 @@ impl Kafka {
         self.node_id(self.brokers.own_id())
     }
 
-    /// The ids that a partition's replicas may have.
-    pub(super) fn node_ids(&self) -> Vec<i32> {
-        let listed = self.brokers.list().into_iter().map(|broker| self.node_id(&broker.id));
-        listed.chain([self.own_node_id()]).collect::<BTreeSet<_>>().into_iter().collect()
-    }
-
     fn node(&self, session: &Session, broker: &BrokerInfo) -> Option<Node> {
         let endpoint = session.endpoint_of(KAFKA, broker)?;
         let (host, port) = host_and_port(&endpoint)?;

@@ -62,14 +62,7 @@ fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(Code::INVALID_REPLICA_ASSIGNMENT, message)
 }
 
-/// Refuses an assignment that names an id which none of `brokers` has.
-pub(super) fn check_brokers(wanted: &[i32], brokers: &[i32]) -> Result<(), Failure> {
-    wanted.iter().find(|id| !brokers.contains(id)).map_or(Ok(()), |id| {
-        Err(invalid(format!("no broker has the id {id}; the brokers are {brokers:?}")))
-    })
-}
-
-/// The replication factor of a new topic.
+/// The replication factor of a new topic. Its assignments may name the brokers of another cluster, since only their number counts.
 pub(super) fn factor_of_new(client: &Client, asked: &NewTopic) -> Result<i16, Failure> {
     let factor = match (asked.replication_factor, asked.assignments.first()) {
         (-1, None) => default_factor(client),
@@ -139,7 +132,8 @@ async fn reassign_topic(
     session.authorize(Action::Configure, Scope::Topic(name.clone()))?;
     let topic = session.stored_topic(&name).await?;
     let nodes = client.kafka.nodes(session);
-    let (brokers, zones) = (client.kafka.node_ids(), zones(&nodes));
+    let (brokers, zones): (Vec<i32>, _) =
+        (nodes.iter().map(|node| node.node_id).collect(), zones(&nodes));
     let replicas = |id| of(client, &topic, id, (&nodes[..], &zones)).1;
     let mut changes = Counts::new();
     let check = |one: &ReassignablePartition| -> Result<(), Failure> {
@@ -182,7 +176,9 @@ fn new_count(
     if !(1..=REPLICAS_MAX as usize).contains(&wanted.len()) {
         return Err(invalid(format!("a partition must have 1 to {REPLICAS_MAX} replicas")));
     }
-    check_brokers(wanted, brokers)?;
+    if let Some(id) = wanted.iter().find(|id| !brokers.contains(id)) {
+        return Err(invalid(format!("no broker has the id {id}; the brokers are {brokers:?}")));
+    }
     if wanted.len() == now.len() {
         let are_same = BTreeSet::from_iter(wanted) == BTreeSet::from_iter(now);
         return are_same.then_some(None).ok_or_else(|| {

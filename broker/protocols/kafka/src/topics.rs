@@ -71,15 +71,18 @@ pub(super) async fn create_on_first_use(
     Ok(Some(topic))
 }
 
-/// The distinct items of a request. A topic that it names twice is refused, as in Kafka.
-fn each_once<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, Result<(), Failure>)> {
+/// The distinct items of a request. A topic that it names twice, with items that disagree, is refused.
+fn each_once<T: PartialEq, K: Ord>(
+    items: Vec<T>,
+    key: impl Fn(&T) -> K,
+) -> Vec<(T, Result<(), Failure>)> {
     let mut places = BTreeMap::<K, usize>::new();
     let mut checked: Vec<(T, Result<(), Failure>)> = Vec::new();
     for item in items {
         let at = *places.entry(key(&item)).or_insert(checked.len());
         if at == checked.len() {
             checked.push((item, Ok(())));
-        } else {
+        } else if checked[at].0 != item {
             checked[at].1 = Err(Failure::new(Code::INVALID_REQUEST, "Duplicate topic name."));
         }
     }
@@ -149,10 +152,6 @@ async fn create_one(
         }
         Err(refusal) => return Err(refusal.into()),
     }
-    let brokers = client.kafka.node_ids();
-    for one in &asked.assignments {
-        replicas::check_brokers(&one.broker_ids, &brokers)?;
-    }
     let changes =
         asked.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
     let mut new = planned(client, &name, segments, &changes).await?;
@@ -187,15 +186,12 @@ pub(super) async fn delete(client: &Client, request: DeleteTopicsRequest) -> Del
         request.topic_names.into_iter().map(|name| NameOrId { name: Some(name), topic_id: 0 });
     let mut response = DeleteTopicsResponse::default();
     let client = &*client.lent(KafkaResource::Cluster, DELETE);
-    let all: Vec<NameOrId> = named.chain(request.topics).collect();
-    for (asked, agreed) in each_once(all, |asked| (asked.name.clone(), asked.topic_id)) {
+    for asked in distinct(named.chain(request.topics).collect(), |asked| {
+        (asked.name.clone(), asked.topic_id)
+    }) {
         let mut deleted =
             DeletedTopic { name: asked.name, topic_id: asked.topic_id, ..DeletedTopic::default() };
-        let result = match agreed {
-            Ok(()) => delete_one(client, &mut deleted).await,
-            Err(failure) if deleted.name.is_some() => Err(failure),
-            Err(failure) => Err(Failure::new(failure.code, "Duplicate topic id.")),
-        };
+        let result = delete_one(client, &mut deleted).await;
         (deleted.error_code, deleted.error_message) =
             client.outcome(result.map_err(Failure::of_admin));
         response.responses.push(deleted);
@@ -264,10 +260,6 @@ async fn grow_one(
             Code::INVALID_REPLICA_ASSIGNMENT,
             "give one assignment for each new partition, or none",
         ));
-    }
-    let brokers = client.kafka.node_ids();
-    for one in asked.assignments.iter().flatten() {
-        replicas::check_brokers(&one.broker_ids, &brokers)?;
     }
     topic
         .clone()
