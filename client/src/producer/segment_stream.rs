@@ -152,6 +152,9 @@ impl SegmentStream {
             self.reroute(now);
             wants_capacity = self.pump(now);
             self.unsent = self.lane.end_turn(self.chain.front().map(|content| content.number));
+            if self.is_settled() {
+                self.forget_old_layout();
+            }
             self.connect();
             self.watch_silence(now);
         }
@@ -180,6 +183,14 @@ impl SegmentStream {
         {
             placement.reroute(&self.lane, &mut self.chain, now);
             self.hold_until = None;
+            self.forget_old_layout();
+        }
+    }
+
+    /// `LAYOUT_CHANGED` concerns only the messages that were routed by the old layout. No receipt may follow here to clear it.
+    fn forget_old_layout(&mut self) {
+        if self.trouble.as_ref().is_some_and(|text| text.contains(Reason::LayoutChanged.as_str())) {
+            self.set_trouble(None);
         }
     }
 

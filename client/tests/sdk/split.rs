@@ -65,6 +65,37 @@ async fn a_conditional_append_fails_if_a_split_moves_its_key() {
 }
 
 #[tokio::test]
+async fn the_refusal_of_an_old_layout_is_forgotten_once_its_messages_have_moved() {
+    let server = Server::start().await;
+    let client = server.client().await;
+    let producer = soon(client.producer("t").build()).await.expect("it opened");
+    let pending = producer.send(Message::new("v").with_key(key_in(1, 2))).await.expect("taken");
+    let mut parent = server.publish_from(0).await;
+    let batch = parent.batch().await;
+    parent.refuse(&batch, Reason::LayoutChanged, 0).await;
+    let again = parent.batch().await;
+    assert!(producer.retry_reason().is_some_and(|text| text.contains("LAYOUT_CHANGED")));
+    let watch = server.watch().await;
+    watch.send(Ok(split_layout(&[(0, 0)]))).await.expect("it watches");
+    let refuse = async {
+        parent.refuse(&again, Reason::LayoutChanged, 0).await;
+        loop {
+            let again = parent.batch().await;
+            parent.refuse(&again, Reason::LayoutChanged, 0).await;
+        }
+    };
+    let mut child = tokio::select! {
+        biased;
+        child = server.publish_from(0) => child,
+        () = refuse => unreachable!("it refuses for ever"),
+    };
+    let moved = child.batch().await;
+    child.receipt(&moved, 0).await;
+    assert_eq!(soon(pending).await.expect("stored").segment, 1);
+    assert_eq!(producer.retry_reason(), None);
+}
+
+#[tokio::test]
 async fn a_table_prefers_the_child_whatever_the_clocks_say_and_a_deleted_key_stays_deleted() {
     let server = Server::showing(split_layout(&[(0, 2)])).await;
     let client = server.client().await;
