@@ -52,6 +52,7 @@ pub(super) async fn producer(
         .producer(topic)
         .create_topic(false) // or it could bring back what was just cleaned up
         .routing(Routing::StickyBatch)
+        .message_timeout(Duration::from_secs(60))
         .batching(Batching {
             bytes_max: args.batch_bytes,
             linger: Duration::from_millis(args.linger_ms),

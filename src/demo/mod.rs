@@ -201,7 +201,8 @@ async fn publish(
     flights: Vec<flights::Flight>,
     bar: &indicatif::ProgressBar,
 ) -> Result<(Vec<Sent>, u64), Failure> {
-    let producer = client.producer(TOPIC).routing(Routing::KeyHash).build().await?;
+    let producer = client.producer(TOPIC).routing(Routing::KeyHash);
+    let producer = producer.message_timeout(Duration::from_secs(60)).build().await?;
     let total = flights.len();
     let (waiting, mut receipts) = mpsc::channel::<(Sent, Pending)>(IN_FLIGHT_MAX);
     let (half_done, half) = oneshot::channel();

@@ -125,7 +125,7 @@ impl ProducerBuilder {
             batching: Batching::default(),
             compression: Compression::default(),
             memory_bytes: 64 * 1024 * 1024,
-            message_timeout: Duration::from_secs(60),
+            message_timeout: Duration::from_secs(120),
             create_topic: true,
             trace_ratio: 0.0,
             access: Access::default(),
@@ -163,12 +163,18 @@ impl ProducerBuilder {
 
     /// The memory budget for all unanswered messages, in bytes. [`Producer::send`] waits when it is exhausted. Default 64 MiB.
     #[must_use]
-    pub fn memory(mut self, bytes: u64) -> Self {
+    pub fn memory_bytes(mut self, bytes: u64) -> Self {
         self.memory_bytes = bytes;
         self
     }
 
-    /// The timeout from `send` to an answer, after which a message fails. Default 60 s.
+    /// An alias of [`Self::memory_bytes`].
+    #[must_use]
+    pub fn memory(self, bytes: u64) -> Self {
+        self.memory_bytes(bytes)
+    }
+
+    /// The timeout from `send` to an answer, after which a message fails. Default 2 min.
     #[must_use]
     pub fn message_timeout(mut self, timeout: Duration) -> Self {
         self.message_timeout = timeout;

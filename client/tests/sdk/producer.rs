@@ -767,3 +767,16 @@ async fn the_numbers_before_an_invalid_value_are_stored_and_those_after_it_are_n
     let offsets = sent.into_iter().map(|one| one.expect("stored").id.expect("an id").offset);
     assert_eq!(Vec::from_iter(offsets), [0, 1, 2]);
 }
+
+#[tokio::test]
+async fn a_message_fails_after_two_minutes_by_default() {
+    let server = Server::start().await;
+    let client = server.client().await;
+    let producer =
+        soon(client.producer("t").memory_bytes(1 << 20).build()).await.expect("a layout");
+    let pending = send(&producer, "a").await;
+    let _unopened = server.publish().await;
+    jump(Duration::from_secs(121)).await;
+    let error = soon(pending).await.expect_err("no stream was opened");
+    assert!(matches!(error, Error::NotSent { within, .. } if within.as_secs() == 120), "{error}");
+}

@@ -367,7 +367,7 @@ async fn producer(client: &Client, fields: &Fields) -> Result<Producer, Error> {
     let producer =
         client.producer(fields.name("topic")).batching(batching).compression(compression);
     let producer = set(producer, fields.text("name"), |b, name| b.name(name));
-    let producer = set(producer, fields.number("memory_bytes"), |b, bytes| b.memory(bytes));
+    let producer = set(producer, fields.number("memory_bytes"), |b, bytes| b.memory_bytes(bytes));
     set(producer, fields.time("message_timeout_ms"), |b, time| b.message_timeout(time))
         .build()
         .await
