@@ -33,6 +33,7 @@
 //! - [`Reader`], [`Client::peek`] and [`Table`] do not affect any subscription.
 //! - [`Client::request`] publishes a message and waits for a consumer's [`Received::reply`].
 //! - [`Schemas`] registers schemas, and writes and reads the id that ties a message to one.
+//! - [`testing`] makes messages for the tests of a handler, and starts a server for the others.
 //! - Everything is bounded: a producer by its byte budget, a consumer by its credit; every wait has a deadline.
 //! - An [`Error`] says what the caller may do next ([`Error::retry`]).
 //!
@@ -75,6 +76,7 @@ pub mod schemas;
 mod signal;
 mod stream_tasks;
 mod table;
+pub mod testing;
 mod transaction;
 mod way;
 

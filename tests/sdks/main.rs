@@ -13,6 +13,7 @@ mod language;
 mod queues;
 mod rows;
 mod rust;
+mod rust_only;
 mod sdk;
 mod shutdown;
 mod transform;
@@ -86,6 +87,7 @@ fn main() -> ExitCode {
     trials.push(Trial::test("rust::a_processor_and_a_table_skip_aborted_messages", || {
         Ok(runtime().block_on(transform::a_processor_and_a_table_skip_aborted_messages())?)
     }));
+    trials.extend(rust_only::trials());
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 

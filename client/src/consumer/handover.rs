@@ -21,6 +21,7 @@ use tokio::{
 
 use super::{
     asked::{Ask, At, Request},
+    recording::Recording,
     segment_stream::Inbound,
     suspects::{self, Turn},
     work::SharedWork,
@@ -53,6 +54,8 @@ pub(super) struct Handover {
     pub(super) client_id: usize,
     pub(super) origin: Origin,
     pub(super) replier: Option<Replier>,
+    /// Takes the requests and replies of a message that was made for a test.
+    pub(super) recording: Option<Box<Recording>>,
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +138,10 @@ pub(super) struct Seen {
 impl Handover {
     pub(super) fn new(client_id: usize, origin: Origin, replier: Replier) -> Self {
         Self { client_id, origin, replier: Some(replier), ..Self::default() }
+    }
+
+    pub(super) fn recording() -> Self {
+        Self { recording: Some(Box::default()), ..Self::default() }
     }
 
     /// For the task: resolves when something has changed since the last call. Cancel-safe.
@@ -428,6 +435,10 @@ impl Handover {
         key: u64,
         ask: Ask,
     ) -> Settling {
+        if let Some(recording) = &self.recording {
+            recording.asks.lock().push(ask);
+            return Settling::answered(Ok(()));
+        }
         let (waiter, answer) = oneshot::channel();
         let deadline = Instant::now() + time;
         if let Some(worker) = &self.worker {
@@ -481,8 +492,12 @@ impl std::fmt::Debug for Settling {
 
 impl Settling {
     pub(super) fn failed(error: Error) -> Self {
+        Self::answered(Err(error))
+    }
+
+    fn answered(result: Result<(), Error>) -> Self {
         let (waiter, answer) = oneshot::channel();
-        let _ = waiter.send(Err(error)); // the answer is held below
+        let _ = waiter.send(result); // the answer is held below
         Self { answer, unawaited: None }
     }
 }

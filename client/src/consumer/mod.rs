@@ -24,6 +24,7 @@ mod lineage;
 mod pool;
 mod reader;
 mod received;
+mod recording;
 mod segment_stream;
 mod settles;
 mod source;
@@ -56,8 +57,14 @@ use tokio::{
 };
 
 pub(crate) use self::source::{Batch, REASON_BYTES_MAX, Trouble, ranges_of, reason_of, shortened};
-use self::{
+pub(crate) use self::{
     asked::Ask,
+    handover::Reached,
+    received::{PendingJob, as_millis},
+    recording::Recording,
+    watched::Watched,
+};
+use self::{
     batch::Gathered,
     crowd::{Role, home_of},
     feed::{Demand, Feed, Next},
@@ -68,11 +75,6 @@ use self::{
     source::{Handed, Source},
     suspects::Admission,
     window::Window,
-};
-pub(crate) use self::{
-    handover::Reached,
-    received::{PendingJob, as_millis},
-    watched::Watched,
 };
 pub use self::{
     handover::Settling,

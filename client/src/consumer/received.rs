@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{
     asked::Ask,
     handover::{Handover, Settling},
+    recording::Recording,
     source::{Handed, REASON_BYTES_MAX, shortened},
     suspects::InWork,
     watched::Watched,
@@ -300,8 +301,17 @@ impl Received {
     /// # Errors
     /// `INVALID_REQUEST` if the message is not a request. The server refused, or did not answer within the open timeout.
     pub async fn reply(&self, reply: impl Into<Record>) -> Result<bool, Error> {
+        if let Some(recording) = self.recording() {
+            recording.replies.lock().push(reply.into());
+            return Ok(true);
+        }
         let replier = self.settler.handover.replier.as_ref().ok_or(Error::Closed)?;
         replier.reply(&self.origin().topic, &self.record, reply.into()).await
+    }
+
+    /// None unless the message was made for a test.
+    pub(crate) fn recording(&self) -> Option<&Recording> {
+        self.settler.handover.recording.as_deref()
     }
 
     pub(crate) fn accept_in(&self, txn: TxnId) -> Settling {

@@ -21,3 +21,4 @@ mod record;
 mod released;
 mod split;
 mod table;
+mod testing;
