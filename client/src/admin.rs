@@ -123,11 +123,13 @@ mod dead_letters;
 mod doctor;
 mod half_messages;
 mod history;
+mod letters;
 mod mirrors;
 mod transactions;
 mod usage;
 
 pub use cluster::TierWalk;
+pub use letters::DeadLetters;
 
 /// # Errors
 /// Every call fails if the server refuses it or cannot be reached.
@@ -491,6 +493,12 @@ impl Admin {
         let request =
             pb::DescribeSubscriptionRequest { topic: topic.to_string(), name: name.to_string() };
         call!(self, describe_subscription, request)
+    }
+
+    /// The number of a subscription's unsettled messages, in all segments.
+    pub async fn backlog(&self, topic: &TopicName, name: &SubscriptionName) -> Result<u64, Error> {
+        let cursors = self.subscription(topic, name).await?.cursors;
+        Ok(cursors.iter().map(|cursor| cursor.backlog_messages).sum())
     }
 
     /// Deletes a subscription with its backlog.

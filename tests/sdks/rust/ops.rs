@@ -436,8 +436,7 @@ async fn administer(client: &Client, fields: &Fields) -> Done {
             return Ok(json!({"messages": purged}));
         }
         "backlog" => {
-            let cursors = admin.subscription(&topic()?, &subscription()?).await?.cursors;
-            let messages: u64 = cursors.iter().map(|cursor| cursor.backlog_messages).sum();
+            let messages = admin.backlog(&topic()?, &subscription()?).await?;
             return Ok(json!({"messages": messages}));
         }
         "peek" => {

@@ -1,10 +1,17 @@
 //! Tests of the Rust SDK that need a real server and have no operation in the driver.
 
+mod dead_letters;
 mod standalone;
 
-use geminga_client::testing::{self, StandaloneBuilder};
+use std::time::Duration;
+
+use geminga_client::{
+    Client, Consumer, DeadLetter, DeadLetters, Error, Start, SubscriptionSettings,
+    SubscriptionType,
+    testing::{self, StandaloneBuilder},
+};
 use libtest_mimic::Trial;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::{harness::TIMEOUT, runtime};
 
@@ -21,6 +28,7 @@ macro_rules! trial {
 
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
+        trial!(dead_letters::dead_letters_are_listed_replayed_and_discarded_over_all_pages),
         trial!(standalone::a_standalone_for_tests_applies_its_resources_and_ends_on_close),
         trial!(standalone::a_standalone_for_tests_that_fails_to_start_says_why),
     ]
@@ -28,4 +36,22 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 fn server() -> StandaloneBuilder {
     testing::standalone().executable(env!("CARGO_BIN_EXE_geminga"))
+}
+
+/// A consumer of the shared subscription `billing`.
+async fn billing(client: &Client, topic: &str) -> Result<Consumer, Error> {
+    let shared =
+        SubscriptionSettings { r#type: SubscriptionType::Shared.into(), ..Default::default() };
+    client.consumer(topic, "billing").settings(shared).start(Start::Earliest).build().await
+}
+
+/// Waits until there are exactly this many: a rejected message becomes a dead letter a little later.
+async fn listed(letters: &DeadLetters, count: usize) -> Result<Vec<DeadLetter>, Error> {
+    loop {
+        let all = letters.list(count + 1).await?;
+        if all.len() == count {
+            return Ok(all);
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
 }

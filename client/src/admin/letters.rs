@@ -1,0 +1,127 @@
+//! The dead letters of one subscription, over all pages and with retries.
+
+use std::time::Duration;
+
+use geminga_proto::{
+    admin::v1::{self as pb, DeadLetter, DeadLetterFilter},
+    names::SubscriptionName,
+    reason::Retry,
+};
+use tokio::time::{Instant, sleep};
+
+use super::Admin;
+use crate::{error::Error, message::topic_name};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The largest page that the server gives.
+const PAGE_LETTERS: usize = 200;
+
+/// The dead letters of a subscription that were neither replayed nor discarded.
+#[derive(Clone, Debug)]
+pub struct DeadLetters {
+    admin: Admin,
+    topic: String,
+    subscription: String,
+    filter: Option<DeadLetterFilter>,
+}
+
+impl Admin {
+    /// Lists, replays or discards the dead letters of a subscription. The topic's name may be short.
+    ///
+    /// # Errors
+    /// A name is invalid.
+    pub fn dead_letters_of(&self, topic: &str, subscription: &str) -> Result<DeadLetters, Error> {
+        Ok(DeadLetters {
+            admin: self.clone(),
+            topic: topic_name(topic)?.to_string(),
+            subscription: SubscriptionName::parse(subscription)?.to_string(),
+            filter: None,
+        })
+    }
+}
+
+/// # Errors
+/// Each page is retried until the client's open timeout. A call that fails may have handled some dead letters, and may be repeated.
+impl DeadLetters {
+    /// Only those that match. Default: all.
+    #[must_use]
+    pub fn filter(mut self, filter: DeadLetterFilter) -> Self {
+        self.filter = Some(filter);
+        self
+    }
+
+    /// At most `max` of them: by segment, the oldest first.
+    pub async fn list(&self, max: usize) -> Result<Vec<DeadLetter>, Error> {
+        let (mut all, mut request) = (Vec::new(), self.listing());
+        while all.len() < max {
+            request.page_size = (max - all.len()).min(PAGE_LETTERS) as u32;
+            let page = self.retried(|| self.admin.dead_letters(request.clone())).await?;
+            all.extend(page.letters);
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Redelivers them to their subscription, each once, and returns their number.
+    pub async fn replay(&self) -> Result<u64, Error> {
+        // A server that would ignore the filter refuses this.
+        let probe = pb::ListDeadLettersRequest { page_size: 1, ..self.listing() };
+        self.retried(|| self.admin.dead_letters(probe.clone())).await?;
+        let pb::ListDeadLettersRequest { topic, subscription, filter, .. } = probe;
+        let mut request =
+            pb::ReplayDeadLettersRequest { topic, subscription, filter, ..Default::default() };
+        let mut replayed = 0;
+        loop {
+            let page = self.retried(|| self.admin.replay_dead_letters(request.clone())).await?;
+            replayed += page.replayed;
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                return Ok(replayed);
+            }
+        }
+    }
+
+    /// Removes them without a delivery, and returns their number.
+    pub async fn discard(&self) -> Result<u64, Error> {
+        let pb::ListDeadLettersRequest { topic, subscription, filter, page_token, .. } =
+            self.listing();
+        let all = filter.is_none();
+        let mut request =
+            pb::DiscardDeadLettersRequest { topic, subscription, filter, all, page_token };
+        let mut discarded = 0;
+        loop {
+            let page = self.retried(|| self.admin.discard_dead_letters(request.clone())).await?;
+            discarded += page.discarded;
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                return Ok(discarded);
+            }
+        }
+    }
+
+    fn listing(&self) -> pb::ListDeadLettersRequest {
+        pb::ListDeadLettersRequest {
+            topic: self.topic.clone(),
+            subscription: self.subscription.clone(),
+            filter: self.filter.clone(),
+            ..Default::default()
+        }
+    }
+
+    async fn retried<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let deadline = Instant::now() + self.admin.timeout;
+        loop {
+            match call().await {
+                Err(error) if error.retry() != Retry::Never && Instant::now() < deadline => {}
+                answer => return answer,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}

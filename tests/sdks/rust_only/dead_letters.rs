@@ -1,0 +1,35 @@
+//! The administration of dead letters.
+
+use futures::StreamExt;
+use geminga_client::{DeadLetterFilter, Message};
+
+use super::{Tested, billing, listed, server};
+
+/// More than a page.
+const COUNT: usize = 205;
+
+pub(super) async fn dead_letters_are_listed_replayed_and_discarded_over_all_pages() -> Tested {
+    let server = server().start().await?;
+    let client = server.client();
+    let producer = client.producer("orders").build().await?;
+    for number in 0..COUNT {
+        drop(producer.send(Message::new("v").with_key(number.to_string())).await?);
+    }
+    producer.close().await?;
+    let mut consumer = billing(client, "orders").await?;
+    for _ in 0..COUNT {
+        drop(consumer.next().await.expect("a message")?.reject("bad"));
+    }
+    let letters = client.admin().dead_letters_of("orders", "billing")?;
+    assert!(listed(&letters, COUNT).await?.iter().all(|letter| letter.reason.contains("bad")));
+    assert_eq!(letters.list(3).await?.len(), 3);
+
+    let seventh = DeadLetterFilter { key: Some("7".into()), ..Default::default() };
+    assert_eq!(letters.clone().filter(seventh).replay().await?, 1);
+    let again = consumer.next().await.expect("a message")?;
+    assert_eq!(again.key.as_deref(), Some(&b"7"[..]));
+    again.accept().await?;
+    assert_eq!(letters.discard().await?, COUNT as u64 - 1);
+    listed(&letters, 0).await?;
+    Ok(consumer.close().await?)
+}
