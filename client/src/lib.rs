@@ -41,6 +41,8 @@
 //! (`producer/batcher.rs`). That segment's task sends batches and tracks their sequence numbers (`producer/chain.rs`); both are plain
 //! synchronous code. The SDK deliberately knows nothing of ledgers, brokers or bookies: it sees segments and offsets.
 
+#![warn(missing_docs)]
+
 pub mod access;
 mod address;
 mod admin;
