@@ -5,6 +5,7 @@ mod json;
 mod ops;
 mod pool;
 mod schemas;
+pub(crate) mod typed;
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use geminga_runtime::telemetry::{LogFormat, init_logging};

@@ -160,6 +160,9 @@ impl Objects {
                 let namespace = namespace_name(fields.name("namespace"))?;
                 self.keep(fields, Object::Schemas(self.client().schemas(&namespace)));
             }
+            "send_typed" | "receive_typed" => {
+                return super::typed::run(&self.client(), fields).await;
+            }
             "flush" => self.producer(fields).flush().await?,
             "receive" | "receive_batch" => return self.receive(fields).await,
             "pull" => return self.pull(fields).await,

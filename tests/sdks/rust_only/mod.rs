@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod standalone;
+mod typed;
 
 use std::time::Duration;
 
@@ -31,6 +32,12 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial!(dead_letters::dead_letters_are_listed_replayed_and_discarded_over_all_pages),
         trial!(standalone::a_standalone_for_tests_applies_its_resources_and_ends_on_close),
         trial!(standalone::a_standalone_for_tests_that_fails_to_start_says_why),
+        trial!(typed::each_format_reads_its_values_and_refuses_those_of_the_others),
+        trial!(typed::a_typed_pool_rejects_bad_values_and_handles_the_rest_of_their_batch),
+        trial!(typed::an_incompatible_type_fails_before_anything_is_sent),
+        trial!(typed::a_typed_handler_gives_a_message_back_while_the_registry_is_silent),
+        trial!(typed::avro_resolves_references_aliases_and_defaults),
+        trial!(typed::protobuf_registers_imports_and_refuses_another_message_type),
     ]
 }
 
