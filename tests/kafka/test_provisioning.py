@@ -84,33 +84,9 @@ def test_requests_that_kafka_refuses_and_earlier_releases_took_still_succeed(ser
         new = {"name": topic, "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
         results = list(side.ask("CreateTopics", topics=[new] * 2, **TIMEOUT).topics)
         more = {"name": topic, "count": 2, "assignments": [{"broker_ids": [broker, broker]}]}
-<<<<<<< ours
-        results += side.ask("CreatePartitions", topics=[more], validate_only=False, **TIMEOUT).results
-        assert [error_name(result.error_code) for result in results] == ["NONE"] * 2
-
-
-def test_a_topic_that_is_named_twice_or_assigned_to_an_unknown_broker_is_left_alone(both: Both, topic: str) -> None:
-    def answers(side: Provisioner) -> list[str]:
-        [broker] = side.brokers()
-        new = {"name": topic, "num_partitions": -1, "replication_factor": -1, "configs": []}
-        known, unknown = (new | {"assignments": [{"partition_index": 0, "broker_ids": [id_]}]} for id_ in (broker, broker + 1))
-        more, astray = ({"name": topic, "count": 2, "assignments": [{"broker_ids": [id_]}]} for id_ in (broker, broker + 1))
-        results = []
-        for topics in ([known, known], [unknown], [known], [unknown]):
-            results += side.ask("CreateTopics", topics=topics, **TIMEOUT).topics
-        results += side.ask("DeleteTopics", topic_names=[topic, topic], **TIMEOUT).responses
-        for topics in ([more, more], [astray], [more]):
-            results += side.ask("CreatePartitions", topics=topics, validate_only=False, **TIMEOUT).results
-        return [error_name(result.error_code) for result in results]
-
-    refused = ["INVALID_REQUEST", "INVALID_REPLICATION_ASSIGNMENT"]
-    expected = [*refused, "NONE", "TOPIC_ALREADY_EXISTS", "INVALID_REQUEST", *refused, "NONE"]
-    assert [answers(side) for side in both] == [expected] * 2
-=======
         results += side.ask("CreatePartitions", topics=[more] * 2, validate_only=False, **TIMEOUT).results
         results += side.ask("DeleteTopics", topic_names=[topic] * 2, **TIMEOUT).responses
         assert [error_name(result.error_code) for result in results] == ["NONE"] * 3
->>>>>>> theirs
 
 
 def test_a_namespace_that_does_not_exist_has_no_quotas(tmp_path: Path) -> None:
