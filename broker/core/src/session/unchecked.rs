@@ -79,9 +79,10 @@ impl CoreHandle {
     /// Pulsar's policies in the annotations of a topic and its namespace, from the caches.
     #[must_use]
     pub fn pulsar_policies_unchecked(&self, topic: &TopicName) -> AnnotatedPolicies {
-        let own = self.cached_topic_unchecked(topic).and_then(|found| found.pulsar_policies);
+        let found = self.cached_topic_unchecked(topic);
+        let own = found.and_then(|found| found.pulsar_policies.as_deref().copied());
         let above = self.shared.policies.pulsar_policies(topic.namespace());
-        own.as_deref().copied().unwrap_or_default().or(above.unwrap_or_default())
+        own.unwrap_or_default().or(above.unwrap_or_default())
     }
 
     /// Whether this broker can offload ledgers.
