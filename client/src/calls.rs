@@ -25,6 +25,7 @@ use crate::{
     damage::Damage,
     error::{Error, LastRefusal},
     message::{Stored, topic_name},
+    metrics::{Operation, type_of},
     record::{Record, StoredRecord},
     request::Replier,
 };
@@ -328,11 +329,15 @@ impl PullBuilder {
             lease_ms: u64::try_from(self.lease.as_millis()).unwrap_or(u64::MAX),
             expiry_counts: false,
         };
+        let (receives, since) =
+            (Operation::receive(&request.topic, &request.subscription), Instant::now());
         let answer = call(&self.parts, self.parts.open_timeout + self.wait, |mut client, limit| {
             let request = timed(request.clone(), limit);
             async move { client.pull(request).await }
         })
-        .await?;
+        .await;
+        receives.time(since, answer.as_ref().err().map(type_of));
+        let answer = answer?;
         let from =
             Arc::new(Pull { parts: self.parts, topic, subscription, segment: answer.segment });
         let mut pulled = Vec::new();
@@ -350,6 +355,7 @@ impl PullBuilder {
                 }
             }
         }
+        receives.count(pulled.len(), None);
         Ok(pulled)
     }
 }
@@ -428,11 +434,14 @@ impl Pull {
             subscription: subscription.to_string(),
             settle: Some(Settle { token: 0, unawaited: false, verb: Some(verb), txn }),
         };
+        let since = Instant::now();
         let answer = call(parts, parts.open_timeout, |mut client, limit| {
             let request = timed(request.clone(), limit);
             async move { client.settle(request).await }
         })
         .await;
+        let failure = answer.as_ref().err().map(type_of);
+        Operation::settle(&request.topic, &request.subscription).time(since, failure);
         match answer {
             Ok(_) => Ok(()),
             Err(error) if error.reason() == Some(Reason::InvalidHandle) => Err(Error::not_held()),

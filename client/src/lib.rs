@@ -64,6 +64,7 @@ mod half;
 mod heartbeat;
 mod layout;
 mod message;
+mod metrics;
 mod pattern;
 pub mod permissions;
 mod places;

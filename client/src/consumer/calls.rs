@@ -52,7 +52,7 @@ pub(super) struct Call {
     /// Of the first message.
     pub(super) attempt: u32,
     pub(super) stage: Stage,
-    started_at: Instant,
+    pub(super) started_at: Instant,
     task: AbortHandle,
 }
 

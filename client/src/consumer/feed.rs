@@ -119,7 +119,11 @@ impl Feed {
             self.choose(growth);
         }
         if let Some(worker) = &mut self.worker {
-            return worker.poll(demand, context);
+            let next = worker.poll(demand, context);
+            if matches!(next, Poll::Ready(Next::Message(_))) {
+                self.sources.consumed.operation.count(1, None);
+            }
+            return next;
         }
         Poll::Ready(match ready!(self.sources.poll(context)) {
             Some((handover, Ok(handed))) => Next::Message(Received::new(handed, handover)),

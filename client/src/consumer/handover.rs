@@ -8,7 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
@@ -26,7 +26,13 @@ use super::{
     suspects::{self, Turn},
     work::SharedWork,
 };
-use crate::{calls::Origin, error::Error, request::Replier, signal::Signal};
+use crate::{
+    calls::Origin,
+    error::Error,
+    metrics::{Operation, type_of},
+    request::Replier,
+    signal::Signal,
+};
 
 /// Time from a request to its confirmation, after which it fails as indeterminate.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,6 +60,7 @@ pub(super) struct Handover {
     pub(super) client_id: usize,
     pub(super) origin: Origin,
     pub(super) replier: Option<Replier>,
+    settles: Option<Operation>,
     /// Takes the requests and replies of a message that was made for a test.
     pub(super) recording: Option<Box<Recording>>,
 }
@@ -137,7 +144,8 @@ pub(super) struct Seen {
 
 impl Handover {
     pub(super) fn new(client_id: usize, origin: Origin, replier: Replier) -> Self {
-        Self { client_id, origin, replier: Some(replier), ..Self::default() }
+        let settles = Some(Operation::settle(&origin.topic, &origin.subscription));
+        Self { client_id, origin, replier: Some(replier), settles, ..Self::default() }
     }
 
     pub(super) fn recording() -> Self {
@@ -440,10 +448,14 @@ impl Handover {
             return Settling::answered(Ok(()));
         }
         let (waiter, answer) = oneshot::channel();
-        let deadline = Instant::now() + time;
+        let now = Instant::now();
+        let deadline = now + time;
+        let asked_at = (!matches!(ask, Ask::Extend(_) | Ask::Start { .. })).then_some(now);
+        let settling =
+            Settling { answer, handover: Some(Arc::clone(self)), is_awaited: false, asked_at };
         if let Some(worker) = &self.worker {
             worker.request(self.origin.segment, Request { offset, key, ask, deadline, waiter });
-            return Settling { answer, unawaited: Some(Arc::clone(self)) };
+            return settling;
         }
         let mut state = self.state.lock();
         if state.ended {
@@ -455,7 +467,7 @@ impl Handover {
         if wakes {
             self.wake.notify();
         }
-        Settling { answer, unawaited: Some(Arc::clone(self)) }
+        settling
     }
 
     /// No more messages are wanted; pending settles are answered first.
@@ -480,8 +492,12 @@ fn wake(waker: Option<Waker>) {
 #[must_use = "a settle is durable only once it is confirmed; drop this to skip the wait"]
 pub struct Settling {
     answer: oneshot::Receiver<Result<(), Error>>,
-    /// The segment whose task does not know yet that a caller waits.
-    unawaited: Option<Arc<Handover>>,
+    /// None if it was answered at once.
+    handover: Option<Arc<Handover>>,
+    /// The segment's task knows that a caller waits.
+    is_awaited: bool,
+    /// None unless the request settles a message.
+    asked_at: Option<Instant>,
 }
 
 impl std::fmt::Debug for Settling {
@@ -498,7 +514,7 @@ impl Settling {
     fn answered(result: Result<(), Error>) -> Self {
         let (waiter, answer) = oneshot::channel();
         let _ = waiter.send(result); // the answer is held below
-        Self { answer, unawaited: None }
+        Self { answer, handover: None, is_awaited: false, asked_at: None }
     }
 }
 
@@ -508,7 +524,8 @@ impl Future for Settling {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let answer = Pin::new(&mut self.answer).poll(context);
         if answer.is_pending()
-            && let Some(handover) = self.unawaited.take()
+            && !std::mem::replace(&mut self.is_awaited, true)
+            && let Some(handover) = &self.handover
         {
             if let Some(worker) = &handover.worker {
                 worker.on_awaited();
@@ -517,9 +534,14 @@ impl Future for Settling {
                 handover.wake.notify();
             }
         }
-        answer.map(|answer| {
-            answer.unwrap_or_else(|_| Err(Error::Indeterminate("the consumer was dropped".into())))
-        })
+        let result = ready!(answer)
+            .unwrap_or_else(|_| Err(Error::Indeterminate("the consumer was dropped".into())));
+        if let Some(since) = self.asked_at
+            && let Some(settles) = self.handover.as_ref().and_then(|it| it.settles.as_ref())
+        {
+            settles.time(since, result.as_ref().err().map(type_of));
+        }
+        Poll::Ready(result)
     }
 }
 

@@ -87,6 +87,7 @@ use crate::{
     error::Error,
     layout::{LayoutWatch, Purpose},
     message::{MessageId, topic_name},
+    metrics::{Operation, Tally},
 };
 
 /// Time that [`Consumer::close`] waits for pending settles.
@@ -430,6 +431,8 @@ struct Sources {
     growth: Option<Box<Growth>>,
     /// Empty for a subscription, whose order the server keeps.
     lineage: Lineage,
+    /// The messages that were handed out, also by a worker beside it.
+    consumed: Tally,
 }
 
 impl Drop for Sources {
@@ -457,7 +460,20 @@ impl Sources {
         )
         .await?;
         let (sources, lineage) = (BTreeMap::new(), Lineage::default());
-        Ok(Self { sources, home: None, turn: 0, parts, topic, layout, growth: None, lineage })
+        let subscription = subscription.map_or("", SubscriptionName::as_str);
+        let operation = Operation::receive(&topic.to_string(), subscription);
+        let consumed = Tally { operation, messages: 0 };
+        Ok(Self {
+            sources,
+            home: None,
+            turn: 0,
+            parts,
+            topic,
+            layout,
+            growth: None,
+            lineage,
+            consumed,
+        })
     }
 
     /// Opens one stream per segment: for those in `wanted`, or for the current layout.
@@ -567,6 +583,10 @@ impl Sources {
                 if let Poll::Ready(Some(item)) = source.poll(*segment, context) {
                     // One batch at a time: once it is handed out, the next segment is served.
                     let amid = source.is_amid_a_batch();
+                    self.consumed.messages += usize::from(item.is_ok());
+                    if !amid {
+                        self.consumed.record();
+                    }
                     self.turn = if amid { *segment } else { segment.wrapping_add(1) };
                     return Poll::Ready(Some((Arc::clone(&source.handover), item)));
                 }
@@ -576,6 +596,7 @@ impl Sources {
                 }
             }
         }
+        self.consumed.record(); // the end of a delivery may have been revoked
         if self.sources.values().all(|source| source.ended) {
             Poll::Ready(None)
         } else {

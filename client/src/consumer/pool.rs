@@ -33,7 +33,7 @@ use super::{
     watched::Watched,
     work::Order,
 };
-use crate::{error::Error, propagation};
+use crate::{error::Error, metrics::Operation, propagation};
 
 /// At most one failure is logged in this time, because many messages may fail together.
 const LOG_EVERY: Duration = Duration::from_secs(1);
@@ -129,6 +129,7 @@ fn run(
         }
         let mut pool = Pool {
             calls: Calls::new(limit, consumer.stop_timeout),
+            processing: Operation::process(&consumer.topic.to_string(), &consumer.subscription),
             consumer,
             handler,
             handlers,
@@ -157,6 +158,7 @@ struct Pool {
     batch: Option<(usize, Duration)>,
     alarm: Alarm,
     calls: Calls,
+    processing: Operation,
     /// On `Consume`: the keys in work, with the messages that wait for them, each with its segment's losses at that time.
     busy: BTreeMap<OrderKey, VecDeque<(Received, u64)>>,
     /// On `Consume`: the unanswered releases of ordered messages.
@@ -328,7 +330,14 @@ impl Pool {
 
     fn on_ended(&mut self, call: Call, result: Option<Result<(), String>>) {
         self.idle += 1;
-        let Call { settlers, key, stage, .. } = call;
+        let Call { settlers, key, stage, started_at, .. } = call;
+        let failure = match (&stage, &result) {
+            (Stage::Running, Some(Ok(()))) => None,
+            (Stage::Running, Some(Err(_))) => Some("handler"),
+            (Stage::Running, None) => Some("closed"),
+            (Stage::Overdue { .. } | Stage::Hung, _) => Some(Reason::DeadlineExceeded.as_str()),
+        };
+        self.processing.time(started_at, failure);
         let is_ordered = key.as_ref().is_none_or(OrderKey::is_ordered);
         let has_failed = match (stage, result) {
             (Stage::Running, Some(Ok(()))) => self.settle(&settlers, None, is_ordered),

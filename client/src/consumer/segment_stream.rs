@@ -35,6 +35,7 @@ use crate::{
     error::{Error, LastRefusal},
     heartbeat::Interval,
     layout::LayoutWatch,
+    metrics::Operation,
     queue::check_applied,
     way::Way,
 };
@@ -729,6 +730,8 @@ impl SegmentStream {
         if hopeless || (opening && (existing || now + pause >= self.settings.open_by)) {
             return self.give_up(error);
         }
+        let origin = &self.handover.origin;
+        Operation::receive(&origin.topic, &origin.subscription).on_retry(&error);
         // Retried like any broken stream, but only an operator can fix it.
         if matches!(error.reason(), Some(Reason::ReadDamaged | Reason::NewerVersion))
             && self.warned.replace(error.to_string()) != self.warned

@@ -1,4 +1,4 @@
-//! Collects messages into batches. Pure: the caller supplies the time.
+//! Collects messages into batches. Pure, apart from the metrics of an answer: the caller supplies the time.
 //!
 //! A batch is cut when it is full (bytes, or count), when its first message has waited for the linger time, or at once
 //! when nothing is in flight: then waiting would only add latency.
@@ -19,6 +19,7 @@ use crate::{
     codec::{feature_level, put_record},
     error::Error,
     message::Receipt,
+    metrics::{Operation, type_of},
     record::Record,
     transaction::{Sends, Share},
 };
@@ -68,6 +69,8 @@ pub(crate) struct Waiters {
     permit: Permit,
     /// All messages of a batch belong to one transaction, or to none.
     txn: Option<Share>,
+    /// The metrics to record the answer in, and the start of the first message's `send`.
+    timed: Option<(Operation, Instant)>,
 }
 
 impl Waiters {
@@ -120,11 +123,12 @@ impl Waiters {
         let early = later.map(|(at, answer)| (at - index, answer)).collect();
         let messages = std::mem::replace(&mut self.messages, index as usize) - index as usize;
         let (permit, txn) = self.split_off(u64::MAX);
-        Self { messages, answer: Answer::default(), early, permit, txn }
+        Self { messages, answer: Answer::default(), early, permit, txn, timed: self.timed.clone() }
     }
 
     /// Fails one message, which leaves the batch.
     pub(crate) fn fail_one(&mut self, index: u32, error: &Error) {
+        self.record(1, Some(error));
         self.separate();
         self.messages -= 1;
         self.early.retain_mut(|(at, answer)| {
@@ -137,8 +141,16 @@ impl Waiters {
         });
     }
 
+    fn record(&self, messages: usize, error: Option<&Error>) {
+        if let Some((sends, since)) = &self.timed {
+            sends.count(messages, error.map(type_of));
+            sends.time(*since, error.map(type_of));
+        }
+    }
+
     /// Answers every message, given the result of the first. Their bytes are released before any caller is notified.
     pub(crate) fn answer(self, mut first: Result<Receipt, Error>) {
+        self.record(self.messages, first.as_ref().err());
         drop(self.permit);
         match (self.txn, &first) {
             (None, _) => {}
@@ -232,6 +244,21 @@ pub(crate) struct Batcher {
     /// The bytes and messages of the last batch, as an estimate for the next one. Small batches then share memory, instead of each
     /// holding a full batch's capacity while it is in flight.
     expected: (usize, usize),
+    metrics: Option<SendMetrics>,
+}
+
+/// The metrics of a producer's batches.
+#[derive(Debug)]
+struct SendMetrics {
+    sends: Operation,
+    /// The time from the start of a `send` to its message's deadline.
+    message_timeout: Duration,
+}
+
+impl SendMetrics {
+    fn timed(&self, deadline: Instant) -> (Operation, Instant) {
+        (self.sends.clone(), deadline - self.message_timeout)
+    }
 }
 
 #[derive(Debug)]
@@ -300,6 +327,19 @@ impl Batcher {
             joins_above: None,
             feature_level: 1,
             expected: (0, 0),
+            metrics: None,
+        }
+    }
+
+    /// Lets each batch record its answer.
+    pub(crate) fn measured(self, sends: Operation, message_timeout: Duration) -> Self {
+        Self { metrics: Some(SendMetrics { sends, message_timeout }), ..self }
+    }
+
+    /// Counts a message that fails before it is taken.
+    pub(crate) fn count_failure(&self, error: &Error) {
+        if let Some(metrics) = &self.metrics {
+            metrics.sends.count(1, Some(type_of(error)));
         }
     }
 
@@ -365,6 +405,7 @@ impl Batcher {
                 let (bytes, messages) = self.expected;
                 self.buffer.reserve(bytes.max(size));
                 let (answer, early) = (Answer::default(), Vec::new());
+                let timed = self.metrics.as_ref().map(|metrics| metrics.timed(deadline));
                 none.insert(Open {
                     since: now,
                     deliver_at_ms: Vec::new(),
@@ -376,7 +417,7 @@ impl Batcher {
                     has_key: Vec::new(),
                     number: self.count,
                     deadline,
-                    waiters: Waiters { messages: 0, answer, early, permit, txn },
+                    waiters: Waiters { messages: 0, answer, early, permit, txn, timed },
                     trace: None,
                     feature_level: needs,
                 })
@@ -502,8 +543,9 @@ impl Batcher {
         self.full.pop_front().map(|cut| cut.waiters).or_else(|| {
             let (queued, answer) = self.early.pop_front()?;
             self.count += 1;
-            let Queued { permit, txn, .. } = queued;
-            Some(Waiters { messages: 1, answer, early: Vec::new(), permit, txn })
+            let Queued { permit, txn, deadline, .. } = queued;
+            let timed = self.metrics.as_ref().map(|metrics| metrics.timed(deadline));
+            Some(Waiters { messages: 1, answer, early: Vec::new(), permit, txn, timed })
         })
     }
 

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::{
     answer::Ticket,
-    batcher::{Batcher, Batching, Queued, Waiters},
+    batcher::{Batcher, Queued, Waiters},
 };
 use crate::{error::Error, signal::Signal};
 
@@ -71,9 +71,9 @@ impl State {
 }
 
 impl Lane {
-    pub(super) fn new(batching: Batching) -> Self {
+    pub(super) fn new(batcher: Batcher) -> Self {
         let state = State {
-            batcher: Batcher::new(batching),
+            batcher,
             flushes: Vec::new(),
             closed: false,
             ends: false,
@@ -140,6 +140,7 @@ impl Lane {
 
     fn put(&self, mut state: MutexGuard<'_, State>, queued: Queued, now: Instant) -> Ticket {
         if let Some(error) = &state.ended {
+            state.batcher.count_failure(error);
             return Ticket::failed(error.clone());
         }
         state.numbered |= queued.asks.sequence.is_some();

@@ -50,7 +50,7 @@ use tokio::{
 pub use self::batcher::Batching;
 use self::{
     answer::Ticket,
-    batcher::{Asks, Queued},
+    batcher::{Asks, Batcher, Queued},
     dropped::DroppedReceipts,
     lane::Lane,
     numbered::Numbered,
@@ -65,6 +65,7 @@ use crate::{
     error::Error,
     layout::{Known, LayoutWatch, Purpose},
     message::{Message, Receipt, topic_name},
+    metrics::{ObservedBuffer, Operation, type_of},
     record::Record,
     routing::{Route, Router, Routing},
     transaction::Share,
@@ -231,8 +232,10 @@ impl ProducerBuilder {
         let start = parts.random.below(1 << 32);
         let numbers = Arc::new(Numbers::new(name.is_some()));
         let by_key = self.routing == Routing::KeyHash;
+        let budget = ByteBudget::new(self.memory_bytes);
         Ok(Producer(Arc::new(Inner {
-            budget: ByteBudget::new(self.memory_bytes),
+            _observed: ObservedBuffer::new(topic.to_string(), budget.clone()),
+            budget,
             lanes: Mutex::new(Lanes {
                 router: Router::new(self.routing, batching.bytes_max, sticky, start),
                 numbered: Numbered::default(),
@@ -252,6 +255,7 @@ impl ProducerBuilder {
                 heartbeat: parts.heartbeat,
                 create_topic: self.create_topic,
                 by_key,
+                sends: Operation::send(&topic.to_string()),
             },
             trace_ratio: self.trace_ratio,
             dropped: Arc::new(Mutex::new(DroppedReceipts::new(topic.clone()))),
@@ -274,6 +278,7 @@ struct Inner {
     settings: Settings,
     trace_ratio: f64,
     budget: ByteBudget,
+    _observed: ObservedBuffer,
     lanes: Mutex<Lanes>,
     dropped: Arc<Mutex<DroppedReceipts>>,
 }
@@ -479,7 +484,19 @@ impl Producer {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
+    /// A batch counts its own messages, so only those that reach none are counted here.
     async fn send_as(
+        &self,
+        record: Record,
+        asks: Asks,
+        hash: Option<u32>,
+        txn: Option<Share>,
+    ) -> Result<Pending, Error> {
+        let queued = self.queue(record, asks, hash, txn).await;
+        queued.inspect_err(|error| self.0.settings.sends.count(1, Some(type_of(error))))
+    }
+
+    async fn queue(
         &self,
         mut record: Record,
         asks: Asks,
@@ -663,7 +680,9 @@ impl Producer {
         if settings.by_key {
             lanes.ranges.set(segment, &known.table);
         }
-        let lane = Arc::new(Lane::new(settings.batching));
+        let batcher = Batcher::new(settings.batching);
+        let batcher = batcher.measured(settings.sends.clone(), settings.message_timeout);
+        let lane = Arc::new(Lane::new(batcher));
         let stream = SegmentStream::new(
             inner.parts.connections.clone(),
             inner.parts.random.clone(),

@@ -28,6 +28,7 @@ use crate::{
     error::{Error, LastRefusal, because},
     heartbeat::Interval,
     layout::LayoutWatch,
+    metrics::Operation,
     record::Record,
     way::Way,
 };
@@ -48,6 +49,7 @@ pub(super) struct Settings {
     pub(super) create_topic: bool,
     /// Keys choose the segment.
     pub(super) by_key: bool,
+    pub(super) sends: Operation,
 }
 
 pub(super) struct SegmentStream {
@@ -319,6 +321,7 @@ impl SegmentStream {
             self.on_left_out(&error);
         } else if refusal == Refusal::Again && self.hold_until.is_none_or(|until| until <= now) {
             // A sequence error after a refused batch needs no pause of its own, but a repeated one does.
+            self.settings.sends.on_retry(&error);
             self.set_trouble(Some(error));
             self.hold_until = Some(now + self.backoff.pause(None));
         }
@@ -358,6 +361,7 @@ impl SegmentStream {
                 let pause =
                     if moved { Duration::ZERO } else { self.backoff.pause(error.retry_after()) };
                 tracing::debug!(topic = %self.topic, segment = self.segment, %error, ?pause, "publish stream broken");
+                self.settings.sends.on_retry(&error);
                 self.set_trouble(Some(error));
                 self.line = Line::Waiting { until: now + pause };
             }

@@ -13,6 +13,7 @@ mod crowd;
 mod growth;
 mod handlers;
 mod life;
+mod metrics;
 mod pattern;
 mod processor;
 mod producer;

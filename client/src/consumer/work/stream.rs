@@ -28,6 +28,7 @@ use crate::{
     error::{Error, LastRefusal},
     framing::Replies,
     heartbeat::{Due, Heartbeat, Interval},
+    metrics::Operation,
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -323,6 +324,7 @@ impl WorkStream {
         } else if is_older || is_taken || error.retry() == Retry::Never {
             return self.give_up(inner, error);
         }
+        Operation::receive(&self.open.topic, &self.open.subscription).on_retry(&error);
         self.trouble = Some(self.refusal.explain(error));
         self.retry(inner, now);
     }
