@@ -38,8 +38,8 @@ BY_CONSUMER_PROTOCOL = """0018 0030 0033 0045/do_test_regex 0045/resubscribe_wit
 TESTS = [
     *(f"0103/{name}" for name in TRANSACTIONS.split()),
     "0061/lag with transactions",
-    *(f"0177/{name}: isolation.level=read_committed" for name in SHARED_TRANSACTIONS.split()),
-    *(f"0177/{name}" for name in ("=read_uncommitted", "dynamic", "two_groups")),
+    *(f"0177/{name}: isolation.level=read_{level}" for name in SHARED_TRANSACTIONS.split() for level in ("committed", "uncommitted")),
+    *(f"0177/{name}" for name in ("dynamic", "two_groups")),
     *(f"0113/{name}" for name in COOPERATIVE.split()),
     *(f"{name}@consumer" for name in BY_CONSUMER_PROTOCOL.split()),
     *(number for numbers in CHOSEN.values() for number in numbers.split()),
