@@ -49,10 +49,14 @@ impl Session {
         self.shared.authorizer.hides(&self.connection.pass().caller, action, scope)
     }
 
-    /// The session for a call in which Kafka checks Describe. None if that makes no difference.
+    /// The session for a call in which Kafka checks Describe on these resource types. None if that makes no difference.
     #[must_use]
-    pub fn describing(&self) -> Option<Self> {
-        Some(self.with_pass(self.shared.authorizer.describing(self.connection.pass())?))
+    pub fn describing(&self, resource_types: &'static [i8]) -> Option<Self> {
+        Some(
+            self.with_pass(
+                self.shared.authorizer.describing(self.connection.pass(), resource_types)?,
+            ),
+        )
     }
 
     /// Whether the caller may do nothing but what its entries allow.

@@ -3,9 +3,14 @@
 
 use std::borrow::Cow;
 
-use geminga_core::kafka_acl::{DELETE, DESCRIBE, GROUP, KafkaResource, READ, TOPIC};
+use geminga_core::kafka_acl::{
+    DELETE, DESCRIBE, GROUP, KafkaResource, READ, TOPIC, TRANSACTIONAL_ID,
+};
 use geminga_kafka_protocol::{Code, Kind};
-use geminga_proto::access::{Action, Scope};
+use geminga_proto::{
+    access::{Action, Scope},
+    names::TopicName,
+};
 
 use super::{client::Client, failure::Failure, share};
 
@@ -22,37 +27,38 @@ pub(super) fn group_operation(kind: Kind) -> i8 {
     }
 }
 
-/// Whether Kafka may check Describe for a request. The others need another operation, which a DENY of Describe leaves alone.
-fn checks_describe(kind: Kind) -> bool {
-    !matches!(
-        kind,
+/// The resource types on which Kafka may check Describe for a request. A DENY of Describe leaves the other operations alone.
+fn described_by(kind: Kind) -> Option<&'static [i8]> {
+    match kind {
         Kind::Produce
-            | Kind::Fetch
-            | Kind::DeleteRecords
-            | Kind::DescribeProducers
-            | Kind::InitProducerId
-            | Kind::AddPartitionsToTxn
-            | Kind::AddOffsetsToTxn
-            | Kind::EndTxn
-            | Kind::TxnOffsetCommit
-            | Kind::JoinGroup
-            | Kind::SyncGroup
-            | Kind::Heartbeat
-            | Kind::LeaveGroup
-            | Kind::OffsetCommit
-            | Kind::OffsetDelete
-            | Kind::DeleteGroups
-            | Kind::ShareFetch
-            | Kind::ShareAcknowledge
-            | Kind::AlterShareGroupOffsets
-            | Kind::DeleteShareGroupOffsets
-    )
+        | Kind::Fetch
+        | Kind::DeleteRecords
+        | Kind::DescribeProducers
+        | Kind::InitProducerId
+        | Kind::AddPartitionsToTxn
+        | Kind::AddOffsetsToTxn
+        | Kind::EndTxn
+        | Kind::TxnOffsetCommit
+        | Kind::JoinGroup
+        | Kind::SyncGroup
+        | Kind::Heartbeat
+        | Kind::LeaveGroup
+        | Kind::OffsetCommit
+        | Kind::OffsetDelete
+        | Kind::DeleteGroups
+        | Kind::ShareFetch
+        | Kind::ShareAcknowledge
+        | Kind::AlterShareGroupOffsets
+        | Kind::DeleteShareGroupOffsets => None,
+        Kind::ConsumerGroupHeartbeat | Kind::ShareGroupHeartbeat => Some(&[TOPIC]),
+        _ => Some(&[TOPIC, GROUP, TRANSACTIONAL_ID]),
+    }
 }
 
 impl Client {
     /// The client for a request of this kind, if it differs.
     pub(super) fn for_kind(&self, kind: Kind) -> Option<Box<Self>> {
-        let session = checks_describe(kind).then(|| self.session.describing())??;
+        let session = self.session.describing(described_by(kind)?)?;
         Some(Box::new(Self { session, ..self.clone() }))
     }
 
@@ -118,6 +124,15 @@ impl Client {
             _ => return false,
         };
         self.session.kafka_allows(KafkaResource::Group(group), operation)
+    }
+
+    /// For a call in which Kafka checks Describe on a topic, and whose steps need an operation that implies it unless it is denied.
+    pub(super) fn check_not_hidden(&self, topic: &TopicName) -> Result<(), Failure> {
+        let scope = Scope::Topic(topic.clone());
+        if self.session.hides(Action::Lookup, &scope) {
+            self.session.authorize(Action::Lookup, scope)?;
+        }
+        Ok(())
     }
 
     /// The newer protocols of groups name topics in their answers, so Kafka demands Describe on those.

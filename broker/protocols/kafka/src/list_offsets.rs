@@ -129,6 +129,7 @@ async fn visible(
 ) -> Result<Topic, Failure> {
     let highest = partitions.iter().map(|wanted| wanted.partition_index).max().unwrap_or(0);
     if partitions.iter().any(is_by_time) {
+        client.check_not_hidden(&client.name_of(name)?)?;
         return Ok(client.readable(name, highest).await?.topic().clone());
     }
     Ok(client.topic(&client.name_of(name)?, highest).await?)

@@ -207,11 +207,7 @@ async fn delete_one(client: &Client, deleted: &mut DeletedTopic) -> Result<(), F
         None => client.topic_of(deleted.topic_id).await?.name,
     };
     deleted.name.get_or_insert_with(|| client.shown(&name));
-    // Kafka asks for Describe too, which Delete implies unless it is denied.
-    let scope = Scope::Topic(name.clone());
-    if client.session.hides(Action::Lookup, &scope) {
-        client.session.authorize(Action::Lookup, scope)?;
-    }
+    client.check_not_hidden(&name)?;
     let seen = client.session.cached_topic(&name);
     let admin = &client.kafka.services.admin;
     admin.delete_topic(&client.session, DeleteTopicRequest { name: name.to_string() }).await?;

@@ -36,14 +36,15 @@ pub struct KafkaCaller {
     pub(super) lent: Option<Grant>,
     /// The operation on the cluster for which the grant is lent. Such a call can give rights, so it ends with its entry.
     pub(super) lent_for: Option<i8>,
-    /// Kafka checks Describe in this call. In the others, steps that only find a topic or a group pass a DENY of that operation.
-    pub(super) describes: bool,
+    /// The resource types on which Kafka checks Describe in this call. On the others, a step that only finds its resource passes a DENY
+    /// of that operation.
+    pub(super) describes: &'static [i8],
 }
 
 impl KafkaCaller {
     #[must_use]
     pub fn of(namespace: NamespaceName) -> Arc<Self> {
-        Arc::new(Self { namespace, lent: None, lent_for: None, describes: false })
+        Arc::new(Self { namespace, lent: None, lent_for: None, describes: &[] })
     }
 }
 

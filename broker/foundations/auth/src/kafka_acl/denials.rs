@@ -78,8 +78,8 @@ impl AccessRights {
         if !self.kafka.has_denials() || operations.is_empty() {
             return false;
         }
-        let is_only_finding =
-            resource_type != CLUSTER && caller.kafka.as_ref().is_some_and(|it| !it.describes);
+        let is_only_finding = resource_type != CLUSTER
+            && caller.kafka.as_ref().is_some_and(|it| !it.describes.contains(&resource_type));
         let is_matched = |entry: &KafkaEntry| {
             entry.resource_type == resource_type
                 && (entry.operation == ALL || operations.contains(&entry.operation))
@@ -194,12 +194,11 @@ impl Authorizer {
         self.check_all(pass, &needs)
     }
 
-    /// The caller for a call in which Kafka checks Describe. None if that makes no difference.
-    pub fn describing(&self, pass: &AuthContext) -> Option<AuthContext> {
+    /// The caller for a call in which Kafka checks Describe on these resource types. None if that makes no difference.
+    pub fn describing(&self, pass: &AuthContext, describes: &'static [i8]) -> Option<AuthContext> {
         let kafka = pass.caller.kafka.as_ref().filter(|_| self.rights().kafka.has_denials())?;
         let mut pass = pass.fork();
-        pass.caller.kafka =
-            Some(Arc::new(KafkaCaller { describes: true, ..KafkaCaller::clone(kafka) }));
+        pass.caller.kafka = Some(Arc::new(KafkaCaller { describes, ..KafkaCaller::clone(kafka) }));
         Some(pass)
     }
 
