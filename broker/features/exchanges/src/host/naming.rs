@@ -159,12 +159,10 @@ impl ExchangesAdmin {
         })
     }
 
-    /// Whether all spellings of a namespace's name are one virtual host. The caller must be allowed to list it.
+    /// Whether all spellings of a namespace's name are one virtual host. It checks no permission: the caller must have read the
+    /// settings of that virtual host.
     pub fn shares_spellings<'a>(&'a self, namespace: &'a NamespaceName) -> BoxedCall<'a, bool> {
-        Box::pin(async move {
-            self.list_in(&namespace.to_string(), |_: &Topology| Ok(())).await?;
-            self.shared.core.shares_spellings(namespace).await
-        })
+        Box::pin(self.shared.core.shares_spellings(namespace))
     }
 
     /// Before `name` is given to its escaped namespace, records in its plain one that it leads there no more. So the clients of a
