@@ -44,7 +44,7 @@ pub trait CoreExtension: Send + Sync + 'static {
     fn route_letters(
         &self,
         letters: DeadLetterBatch,
-    ) -> BoxFuture<'_, Result<DeadLetterRoutes, Refusal>>;
+    ) -> BoxFuture<'_, Result<RoutedLetters, Refusal>>;
 
     /// As [`Self::route_letters`], for letters that will not be stored. Nothing is counted.
     fn preview_routes(
@@ -78,7 +78,7 @@ pub struct OutgoingDeadLetter {
 pub struct DeadLetterBatch {
     pub topic: TopicName,
     pub subscription: Subscription,
-    /// The producer name under which their copies are stored.
+    /// The producer name of their copies, without a [digest](RoutedLetters::digest).
     pub producer: String,
     /// In the order of their numbers.
     pub letters: Vec<OutgoingDeadLetter>,
@@ -94,3 +94,32 @@ pub struct RoutedDeadLetter {
 
 /// The copies for each queue's topic, in the order of their numbers.
 pub type DeadLetterRoutes = Vec<(TopicName, Vec<RoutedDeadLetter>)>;
+
+/// The outcome of routing one batch of dead letters.
+#[derive(Debug, Default)]
+pub struct RoutedLetters {
+    pub routes: DeadLetterRoutes,
+    /// Of the routing that chose the queues of all its letters: under the same digest a letter gets the same queues. None if that
+    /// never changes.
+    pub digest: Option<u64>,
+    /// Something that the digest does not cover has sent a letter elsewhere.
+    pub has_detour: bool,
+}
+
+impl RoutedLetters {
+    /// The producer name of copies under this digest. Unlike `base` it belongs to no subscription, so a segment forgets it when it is
+    /// idle (DD4).
+    #[must_use]
+    pub fn producer(base: &str, digest: u64) -> String {
+        format!("{base}.{digest:016x}")
+    }
+
+    /// The name that [`Self::producer`] has extended; any other name as it is.
+    #[must_use]
+    pub fn base_of(producer: &str) -> &str {
+        match producer.rsplit_once('.') {
+            Some((base, digest)) if base.ends_with("~dlq") && !digest.contains('~') => base,
+            _ => producer,
+        }
+    }
+}

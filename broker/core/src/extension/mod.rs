@@ -34,6 +34,7 @@ pub use self::{
 };
 pub use crate::hooks::{
     CoreExtension, DeadLetterBatch, DeadLetterRoutes, OutgoingDeadLetter, RoutedDeadLetter,
+    RoutedLetters,
 };
 use crate::session::CoreHandle;
 

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use geminga_core::{
     DelayOwner, Refusal,
-    extension::{DeadLetterBatch, DeadLetterIdentity, DeadLetterRoutes, RoutedDeadLetter},
+    extension::{
+        DeadLetterBatch, DeadLetterIdentity, OutgoingDeadLetter, RoutedDeadLetter, RoutedLetters,
+    },
 };
 use geminga_dispatcher::DeadLetterCause;
 use geminga_proto::{index::Schedule, names::TopicName, reason::Reason};
@@ -14,7 +16,9 @@ use crate::{
     context::{SharedContext, read_under},
     deaths::{self, Death, REJECTED},
     delay::is_marked,
-    delay_topics, hops,
+    delay_topics,
+    digest::Fields,
+    hops,
     names::generated_name,
     queues::{check_denials, check_publish, unlisted},
     record::{AmqpMessage, Copies},
@@ -31,12 +35,61 @@ fn reason_of(text: &str) -> &'static str {
     }
 }
 
+/// A letter as it enters the dead-letter exchange.
+struct Entering {
+    number: u64,
+    message: AmqpMessage,
+    copies: Copies,
+    /// AMQP has no null and no milliseconds, which another protocol's message keeps.
+    is_null: bool,
+    event_time_ms: Option<u64>,
+    deliver_at_ms: u64,
+}
+
+impl Entering {
+    /// `key` replaces its routing keys.
+    fn new(
+        letter: OutgoingDeadLetter,
+        queue: &str,
+        (exchange, key): (&str, Option<&str>),
+        time_s: u64,
+    ) -> Self {
+        let OutgoingDeadLetter { number, reason, record, schedule, .. } = letter;
+        let (is_null, event_time_ms) = (record.value.is_none(), record.event_time_ms);
+        let (mut message, mut copies) = AmqpMessage::of_record(record, queue);
+        let death = Death { queue, reason: reason_of(&reason), time_s };
+        deaths::record(&mut message, &mut copies, death);
+        exchange.clone_into(&mut message.exchange);
+        if let Some(key) = key {
+            key.clone_into(&mut message.routing_key);
+            copies = Copies { passed: copies.passed, ..Copies::default() };
+        }
+        Self {
+            number,
+            message,
+            copies,
+            is_null,
+            event_time_ms,
+            deliver_at_ms: schedule.deliver_at_ms,
+        }
+    }
+}
+
+/// Adds a queue's own settings to the digest of its dead-letter exchange.
+fn with_settings(digest: u64, key: Option<&str>, reaches_topics: bool) -> u64 {
+    let mut fields = Fields::default();
+    fields.push(&digest.to_be_bytes());
+    fields.push(&[u8::from(key.is_some()), u8::from(reaches_topics)]);
+    fields.push(key.unwrap_or_default().as_bytes());
+    fields.digest()
+}
+
 /// The letters wait while the caller that declared the queue may not publish to the exchange (S1). An exchange that a policy names
 /// was authorized with that policy. They also wait while a step to a further exchange is not allowed.
 pub(crate) async fn route(
     shared: &SharedContext,
     letters: DeadLetterBatch,
-) -> Result<DeadLetterRoutes, Refusal> {
+) -> Result<RoutedLetters, Refusal> {
     let topic = letters.topic.clone();
     let are_due = letters.subscription.is_of_delay_topic();
     let outcome = if are_due { "unroutable" } else { "dead_letter_dropped" };
@@ -55,11 +108,12 @@ pub(crate) async fn choose_queues(
     shared: &SharedContext,
     letters: DeadLetterBatch,
     are_stored: bool,
-) -> Result<(DeadLetterRoutes, u64), Refusal> {
+) -> Result<(RoutedLetters, u64), Refusal> {
     let DeadLetterBatch { topic, subscription, letters, .. } = letters;
     match subscription.delay_owner(&topic) {
         Some(DelayOwner::Queue(queue)) => {
-            return Ok((vec![(queue, delay_topics::pass_on(shared, letters))], 0));
+            let routes = vec![(queue, delay_topics::pass_on(shared, letters))];
+            return Ok((RoutedLetters { routes, ..RoutedLetters::default() }, 0));
         }
         Some(DelayOwner::Exchange(exchange)) => {
             return delay_topics::route_due(shared, &topic, &exchange, letters, are_stored).await;
@@ -67,7 +121,9 @@ pub(crate) async fn choose_queues(
         None => {}
     }
     let definition = Definition::of_attributes(&subscription.attributes).unwrap_or_default();
-    let Some(exchange) = definition.dead_letter_exchange() else { return Ok((Vec::new(), 0)) };
+    let Some(exchange) = definition.dead_letter_exchange() else {
+        return Ok((RoutedLetters::default(), 0));
+    };
     let declarer =
         DeadLetterIdentity::of(&subscription)?.filter(|_| !definition.has_exchange_of_policy());
     // The attributes of an inbox were fixed before it had its address.
@@ -79,31 +135,26 @@ pub(crate) async fn choose_queues(
     let reaches_topics =
         !definition.has_exchange_of_policy() || definition.dead_letter_key().is_some();
     let now_ms = shared.core.handle().now_ms();
-    let time_s = now_ms / 1_000;
+    let own_key = definition.dead_letter_key();
+    let enter = |letter| Entering::new(letter, queue, (exchange, own_key), now_ms / 1_000);
+    let letters: Vec<Entering> = letters.into_iter().map(enter).collect();
+    // One read, so that the digest holds for every letter.
+    let ((ways, digest), lease) = read_under(shared, namespace, |topology| {
+        let unlisted = |key: &str| {
+            unlisted(shared, namespace, key).filter(|to| reaches_topics || to.id.is_none())
+        };
+        let ways = letters.iter().map(|Entering { message, copies, .. }| {
+            let route = topology.route(message, copies, unlisted);
+            (topology.delay(message, copies, &route, unlisted), route)
+        });
+        Ok((ways.collect::<Vec<_>>(), topology.digest(exchange)))
+    })
+    .await?;
     let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedDeadLetter>>::new(), 0);
-    for letter in letters {
-        // AMQP has no null and no milliseconds, which another protocol's message keeps.
-        let (is_null, event_time_ms) = (letter.record.value.is_none(), letter.record.event_time_ms);
-        let (mut message, mut copies) = AmqpMessage::of_record(letter.record, queue);
-        deaths::record(
-            &mut message,
-            &mut copies,
-            Death { queue, reason: reason_of(&letter.reason), time_s },
-        );
-        exchange.clone_into(&mut message.exchange);
-        if let Some(key) = definition.dead_letter_key() {
-            key.clone_into(&mut message.routing_key);
-            copies = Copies { passed: copies.passed, ..Copies::default() };
-        }
-        let ((delay, Route { mut queues, hops, waits_in, when_due }), lease) =
-            read_under(shared, namespace, |topology| {
-                let unlisted = |key: &str| {
-                    unlisted(shared, namespace, key).filter(|to| reaches_topics || to.id.is_none())
-                };
-                let route = topology.route(&message, &copies, unlisted);
-                Ok((topology.delay(&message, &copies, &route, unlisted), route))
-            })
-            .await?;
+    for (letter, (delay, route)) in letters.into_iter().zip(ways) {
+        let Entering { number, message, copies, is_null, event_time_ms, deliver_at_ms: own_ms } =
+            letter;
+        let Route { mut queues, hops, waits_in, when_due } = route;
         let is_unroutable = queues.is_empty() && waits_in.is_empty();
         if is_unroutable && lease == Lease::Brokers {
             return Err(outdated());
@@ -137,7 +188,6 @@ pub(crate) async fn choose_queues(
         let plain = record_of(&message);
         let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
         // A length limit or a topic's quota can remove a message before its time. Only an exchange's delay outlasts that.
-        let own_ms = letter.schedule.deliver_at_ms;
         let waits = own_ms > now_ms && is_marked(message.properties.headers.as_ref());
         let own_ms = if waits { own_ms } else { 0 };
         for to in queues.iter().map(Arc::as_ref) {
@@ -152,9 +202,10 @@ pub(crate) async fn choose_queues(
                 priority: to.priority_of(message.properties.priority),
                 ..Schedule::default()
             };
-            let copy = RoutedDeadLetter { number: letter.number, record: record.clone(), schedule };
+            let copy = RoutedDeadLetter { number, record: record.clone(), schedule };
             routes.entry(to.topic.clone()).or_default().push(copy);
         }
     }
-    Ok((routes.into_iter().collect(), dropped))
+    let digest = Some(with_settings(digest, own_key, reaches_topics));
+    Ok((RoutedLetters { routes: routes.into_iter().collect(), digest, has_detour: false }, dropped))
 }

@@ -8,7 +8,7 @@ use std::{
 
 use geminga_core::{
     DelayOwner, Refusal, Topic,
-    extension::{DeadLetterRoutes, OutgoingDeadLetter, RoutedDeadLetter},
+    extension::{OutgoingDeadLetter, RoutedDeadLetter, RoutedLetters},
 };
 use geminga_proto::{
     ids::TopicId,
@@ -101,18 +101,24 @@ pub(crate) async fn route_due(
     exchange: &str,
     due: Vec<OutgoingDeadLetter>,
     are_stored: bool,
-) -> Result<(DeadLetterRoutes, u64), Refusal> {
+) -> Result<(RoutedLetters, u64), Refusal> {
     let (namespace, now_ms) = (from.namespace(), shared.core.handle().now_ms());
     let were_refused = from.topic().ends_with(DelayTopic::ENDING_OF_REFUSED);
     let (mut routes, mut dropped) = (BTreeMap::<TopicName, Vec<RoutedDeadLetter>>::new(), 0);
-    for OutgoingDeadLetter { number, record, schedule, .. } in due {
-        let (message, copies) = AmqpMessage::of_record(record.clone(), "");
-        let ((route, id), lease) = read_under(shared, namespace, |topology| {
-            let unlisted = |key: &str| unlisted(shared, namespace, key);
-            let route = topology.route_due(exchange, &message, &copies, unlisted);
-            Ok((route, topology.id_of(true, exchange)))
-        })
-        .await?;
+    let messages: Vec<_> =
+        due.iter().map(|one| AmqpMessage::of_record(one.record.clone(), "")).collect();
+    // One read, so that the digest holds for every message.
+    let ((ways, id, digest), lease) = read_under(shared, namespace, |topology| {
+        let unlisted = |key: &str| unlisted(shared, namespace, key);
+        let ways = messages.iter().map(|(message, copies)| {
+            (topology.route_due(exchange, message, copies, unlisted), message.properties.priority)
+        });
+        Ok((ways.collect::<Vec<_>>(), topology.id_of(true, exchange), topology.digest(exchange)))
+    })
+    .await?;
+    let mut has_detour = false;
+    for (one, (route, priority)) in due.into_iter().zip(ways) {
+        let OutgoingDeadLetter { number, record, schedule, .. } = one;
         if route.queues.is_empty() && lease == Lease::Brokers {
             return Err(outdated());
         }
@@ -125,17 +131,18 @@ pub(crate) async fn route_due(
                 shared.services.queues.delay_topic(&to, exchange).await?;
             }
             routes.entry(to).or_default().push(RoutedDeadLetter { number, record, schedule });
+            has_detour = true;
             continue;
         }
         dropped += u64::from(route.queues.is_empty());
         for to in &route.queues {
-            let priority = to.priority_of(message.properties.priority);
-            let schedule = Schedule { priority, ..schedule };
+            let schedule = Schedule { priority: to.priority_of(priority), ..schedule };
             let copy = RoutedDeadLetter { number, record: record.clone(), schedule };
             routes.entry(to.topic.clone()).or_default().push(copy);
         }
     }
-    Ok((routes.into_iter().collect(), dropped))
+    let routes = routes.into_iter().collect();
+    Ok((RoutedLetters { routes, digest: Some(digest), has_detour }, dropped))
 }
 
 /// On the first router, deletes the empty delay topics of deleted exchanges and queues. It takes two rounds, so that this broker has the time

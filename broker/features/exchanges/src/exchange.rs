@@ -100,6 +100,14 @@ pub(crate) struct Outbound {
     pub hop: Option<Arc<Hop>>,
 }
 
+/// The part of a routing's digest that changes only with one exchange's bindings.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnRouting {
+    pub digest: u64,
+    /// The destinations that are exchanges.
+    pub exchanges: BTreeSet<String>,
+}
+
 /// An exchange with the bindings whose source it is.
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
@@ -107,6 +115,8 @@ pub(crate) struct Exchange {
     pub(crate) kind: Kind,
     /// Resolved at its first use after a change of the policies.
     pub(crate) alternate: OnceLock<Option<Arc<Hop>>>,
+    /// Computed at its first use after a change of the bindings.
+    pub(crate) own_routing: OnceLock<OwnRouting>,
     /// The bindings by their routing keys, then by their ids. A topic exchange has each word of a key with a dot behind it, so
     /// that the keys with the same first words are neighbours, and the map serves as a trie.
     bindings: BTreeMap<String, BTreeMap<String, Outbound>>,
@@ -118,6 +128,7 @@ impl Exchange {
         Some(Self {
             kind: Kind::of(&stored.r#type, &Table::of_stored(&stored.arguments))?,
             alternate: OnceLock::new(),
+            own_routing: OnceLock::new(),
             stored,
             bindings: BTreeMap::new(),
         })
@@ -151,11 +162,13 @@ impl Exchange {
     }
 
     pub(crate) fn add(&mut self, id: &str, outbound: Outbound) {
+        self.own_routing.take();
         let key = self.index_key(&outbound.binding);
         self.bindings.entry(key).or_default().insert(id.to_owned(), outbound);
     }
 
     pub(crate) fn remove(&mut self, id: &str, binding: &Binding) {
+        self.own_routing.take();
         let key = self.index_key(binding);
         let Some(of_key) = self.bindings.get_mut(&key) else { return };
         of_key.remove(id);

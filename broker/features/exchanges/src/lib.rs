@@ -42,6 +42,8 @@ mod plans;
 mod replica;
 mod routing;
 
+mod digest;
+
 mod context;
 
 mod memory;

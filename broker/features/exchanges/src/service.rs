@@ -8,7 +8,7 @@ use geminga_core::{
     BoxedCall, Session, Subscription,
     extension::{
         CopyFence, CoreAccess, CoreExtension, DeadLetterBatch, DeadLetterRoutes, RangeUpdate,
-        follow,
+        RoutedLetters, follow,
     },
 };
 use geminga_metadata::{Key, keys};
@@ -103,12 +103,14 @@ impl CoreExtension for Exchanges {
         Box::pin(changes::serve_await(&self.0, request))
     }
 
-    fn route_letters(&self, letters: DeadLetterBatch) -> BoxedCall<'_, DeadLetterRoutes> {
+    fn route_letters(&self, letters: DeadLetterBatch) -> BoxedCall<'_, RoutedLetters> {
         Box::pin(dead_letters::route(&self.0, letters))
     }
 
     fn preview_routes(&self, letters: DeadLetterBatch) -> BoxedCall<'_, DeadLetterRoutes> {
-        Box::pin(async move { Ok(dead_letters::choose_queues(&self.0, letters, false).await?.0) })
+        Box::pin(
+            async move { Ok(dead_letters::choose_queues(&self.0, letters, false).await?.0.routes) },
+        )
     }
 
     fn keeps_letters(&self, subscription: &Subscription) -> bool {

@@ -124,6 +124,29 @@ impl Host {
     }
 }
 
+#[test]
+fn a_digest_changes_only_with_the_routing_that_its_exchange_reaches() {
+    let mut host = Host::default();
+    host.exchange("x0", "direct", false, r#"{"alternate-exchange": "x2"}"#).expect("declared");
+    for name in ["x1", "x3"] {
+        host.exchange(name, "direct", false, "{}").expect("declared");
+    }
+    let mut seen = BTreeSet::from([host.topology.digest("x0")]);
+    host.queue("q0");
+    host.bind(&binding("x1", "q0", "a")).expect("bound");
+    host.bind(&binding("x3", "x0", "a")).expect("bound");
+    assert!(seen.contains(&host.topology.digest("x0")));
+    host.exchange("x2", "fanout", false, "{}").expect("declared");
+    assert!(seen.insert(host.topology.digest("x0")));
+    for (source, destination) in
+        [("x0", "q0"), ("x0", "x1"), ("x1", "q0"), ("x1", "x0"), ("x2", "q0")]
+    {
+        host.bind(&binding(source, destination, "b")).expect("bound");
+        assert!(seen.insert(host.topology.digest("x0")), "{source} {destination}");
+    }
+    assert_eq!(host.reloaded().topology.digest("x0"), host.topology.digest("x0"));
+}
+
 fn words(key: &str) -> Vec<&str> {
     if key.is_empty() { Vec::new() } else { key.split('.').collect() }
 }

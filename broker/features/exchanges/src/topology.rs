@@ -131,6 +131,8 @@ pub(crate) struct Topology {
     pub memory_bytes: u64,
     /// A key that this version cannot read. Nothing may be routed or changed then.
     pub unreadable: Option<String>,
+    /// The digests of the routing from each exchange that was asked for. Replaced at each change.
+    pub digests: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Default for Topology {
@@ -156,6 +158,7 @@ impl Default for Topology {
             bytes: 0,
             memory_bytes: 0,
             unreadable: None,
+            digests: Arc::default(),
         }
     }
 }
@@ -211,6 +214,7 @@ impl Topology {
 
     /// Applies a change of the store. A binding must come after its ends.
     pub(crate) fn apply(&mut self, namespace: &NamespaceName, edit: Edit) {
+        self.digests = Arc::default();
         let memory_bytes = edit.memory_bytes();
         let Edit { entry, name, value } = edit;
         let before = match &value {

@@ -5,8 +5,8 @@
 //! ```
 //! So a message is settled here only after its queues have it, and each stores it once, also after a crash (L1).
 //!
-//! A queue that refuses due messages for its rate or quota gets a delay topic of its own, and from then on all of them go through
-//! that. They cannot wait where they are while later ones pass: if a binding then changed, their new queue would take them for repeats.
+//! A queue that is terminated, or refuses due messages for its rate or quota, gets a delay topic of its own, and from
+//! then on all of them go through that. They cannot wait where they are while later ones pass, since they are settled in order.
 
 use geminga_base::errors::Refusal;
 use geminga_catalog::{

@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use geminga_base::errors::Refusal;
 use geminga_connections::listener::Connection;
-use geminga_core::{context::SharedContext, hooks::RoutedDeadLetter, relay};
+use geminga_core::{
+    context::SharedContext,
+    hooks::{RoutedDeadLetter, RoutedLetters},
+    relay,
+};
 use geminga_proto::{
     ids::SegmentId,
     inbox::InboxAddress,
@@ -172,7 +176,9 @@ impl MessageForwarder<'_, RoutedDeadLetter> {
             return Ok(None);
         }
         let topic = shared.catalog.topic(queue).await?;
-        let id = topic.segment(key_hash(producer.as_bytes()) % topic.segments_without_splits())?;
+        // The letters of a queue stay in one segment, and so in order, when their routing changes.
+        let hash = key_hash(RoutedLetters::base_of(producer).as_bytes());
+        let id = topic.segment(hash % topic.segments_without_splits())?;
         let call = ReadProducers { names: vec![producer.to_owned()] };
         let last = relay::ask(shared, id, call).await?.first().map_or(0, |one| one.sequence);
         self.skip(self.remaining.partition_point(|copy| copy.number <= last));

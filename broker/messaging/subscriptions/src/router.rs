@@ -1,5 +1,8 @@
 //! Sends dead letters to the queues that the extension chooses, as AMQP's dead-letter exchanges do. A letter's number
 //! is its sequence at each queue, so each stores it once, also if the letters are sent again in other batches after a crash (L1).
+//!
+//! After a change of the routing, a letter may get a queue that has a later one, and that would take it for a repeat. So either the
+//! producer's name carries a digest of the routing, and such a change repeats the batch; or the letters are stored in order.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,8 +10,11 @@ use futures::{StreamExt, stream};
 use geminga_base::errors::Refusal;
 use geminga_catalog::DelayOwner;
 use geminga_connections::listener::Connection;
-use geminga_core::hooks::{CoreExtension, DeadLetterBatch, DeadLetterRoutes, RoutedDeadLetter};
+use geminga_core::hooks::{
+    CoreExtension, DeadLetterBatch, DeadLetterRoutes, RoutedDeadLetter, RoutedLetters,
+};
 use geminga_proto::{
+    Feature,
     inbox::InboxAddress,
     key_hash::key_hash,
     names::{SubscriptionName, TopicName},
@@ -58,13 +64,21 @@ pub(super) async fn route(
         return Ok(()); // they have gone with their queue
     }
     let router = shared.core.extension()?;
-    let producer = letters.producer.clone();
+    let base = letters.producer.clone();
     let inbox = InboxAddress::of(&letters.topic).map(|_| letters.subscription.name.clone());
     let waits = router.keeps_letters(&letters.subscription);
     let are_due = matches!(owner, Some(DelayOwner::Exchange(_)));
+    let RoutedLetters { routes, digest, has_detour } = router.route_letters(letters).await?;
+    // An older owner would not look for the copies under such a name.
+    let has_digests = shared.core.feature_level.get() >= Feature::DelayTopics.level();
+    let digest = digest.filter(|_| has_digests && !waits);
+    let producer = match digest {
+        Some(digest) => RoutedLetters::producer(&base, digest),
+        None => base,
+    };
     let from = Origin { producer: &producer, waits, inbox: inbox.as_ref(), overdue, are_due };
-    let routes = router.route_letters(letters).await?;
-    for step in in_order(routes) {
+    let steps = if digest.is_some() && !has_detour { vec![routes] } else { in_order(routes) };
+    for step in steps {
         let stores: Vec<_> = step
             .into_iter()
             .map(|(to, copies)| store(shared, &*router, from, to, copies))
@@ -78,8 +92,7 @@ pub(super) async fn route(
     Ok(())
 }
 
-/// Runs of consecutive letters with the same queues, of which each is stored before the next. A letter that is routed again may get
-/// another queue, which would take it for a repeat if it had a later one.
+/// Runs of consecutive letters with the same queues, of which each is stored before the next.
 fn in_order(routes: DeadLetterRoutes) -> Vec<DeadLetterRoutes> {
     let mut by_number: BTreeMap<u64, DeadLetterRoutes> = BTreeMap::new();
     for (to, copies) in routes {
@@ -114,7 +127,8 @@ struct Origin<'a> {
     are_due: bool,
 }
 
-/// Due messages keep their queue through a failure that passes, and go to its delay topic if it refuses them for its rate or quota.
+/// Due messages keep their queue through a failure that passes, and go to its delay topic if it is terminated, or refuses them
+/// for its rate or quota.
 async fn store(
     shared: &Arc<Subscriptions>,
     router: &dyn CoreExtension,
@@ -141,6 +155,7 @@ async fn store(
             // A rate is checked before the sequence, so it does not show whether an attempt without an answer is still on its way.
             Reason::RateLimited => has_refused |= !is_in_doubt,
             Reason::BacklogQuota => has_refused = true,
+            _ if refusal.is_terminated() => has_refused = true,
             Reason::InboxFull => {}
             _ if refusal.is_transient() => is_in_doubt |= !refusal.retry_safe(),
             _ => return Err(refusal),
@@ -266,5 +281,13 @@ mod tests {
         assert_eq!(pause(Reason::RateLimited, short), Some(short));
         assert_eq!(pause(Reason::RateLimited, Duration::MAX), Some(RATE_PAUSE_MAX));
         assert_eq!(pause(Reason::Busy, short), None);
+    }
+
+    #[test]
+    fn a_producer_has_the_same_base_name_under_every_digest() {
+        for base in ["amqp~7~0~dlq", "amqp.1~7~0~dlq", "a~dlq.1~7~0~dlq", "inbox~00ff~dlq"] {
+            assert_eq!(RoutedLetters::base_of(base), base);
+            assert_eq!(RoutedLetters::base_of(&RoutedLetters::producer(base, 17)), base);
+        }
     }
 }

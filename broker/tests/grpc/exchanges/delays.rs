@@ -285,6 +285,21 @@ async fn a_queue_at_its_rate_holds_up_no_other_and_gets_its_messages_once_and_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_terminated_queue_holds_up_no_other() {
+    let cluster = Cluster::start().await;
+    let host = connect(cluster.broker()).await;
+    declare(&host, &[]).await;
+    host.declare_queue(durable("ended", &[])).await.expect("declared");
+    host.bind(binding("later", "ended", "#")).await.expect("bound");
+    let path = format!("/admin/v2/persistent/{NAMESPACE}/ended/terminate");
+    assert_eq!(crate::rest::post(&cluster, &path, serde_json::json!({})).await.0, 200);
+    for delay_ms in [1, 2] {
+        publish(&host, "later", delay_ms).await;
+        assert_eq!(bodies(&receive(cluster.broker(), &host, "q", 1).await), [delay_ms.to_string()]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_due_messages_of_a_deleted_queue_do_not_reach_its_successor() {
     let stall = Duration::from_millis(100);
     let cluster = Cluster::start_with(|config| config.limits.subscription_stall = stall).await;

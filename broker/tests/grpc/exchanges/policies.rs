@@ -1,6 +1,6 @@
 //! The policies of a topic hold for the messages that a dead-letter exchange routes there.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use geminga_broker::{
     Broker,
@@ -148,7 +148,31 @@ async fn a_letter_that_is_routed_again_reaches_a_new_queue_that_later_letters_go
     until_refused(&cluster, "RATE_LIMITED").await;
     host.bind(binding("amq.direct", "all", "0")).await.expect("bound");
     host.unbind(binding("amq.direct", "stopped", "0")).await.expect("unbound");
-    assert_eq!(bodies(&receive(cluster.broker(), &host, "all", 20).await), numbers(20));
+    // The batch that has waited may come again.
+    let mut missing = BTreeSet::from_iter(numbers(20));
+    while !missing.is_empty() {
+        for body in bodies(&receive(cluster.broker(), &host, "all", 1).await) {
+            missing.remove(&body);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_batch_is_not_repeated_for_a_change_of_bindings_that_it_cannot_reach() {
+    let cluster = Cluster::start().await;
+    let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
+    let rate = |per_s| Policies { publish_messages_per_s: Some(per_s), ..Policies::default() };
+    target(&client, &host, "stopped", rate(0)).await;
+    target(&client, &host, "open", Policies::default()).await;
+    host.declare_queue(delay_queue("delay")).await.expect("declared");
+    assert_eq!(publish_numbers(&host, "delay", 3).await, [RoutingOutcome::Stored; 3]);
+    until_refused(&cluster, "RATE_LIMITED").await;
+    host.declare_queue(durable("other", &[])).await.expect("declared");
+    host.bind(binding("amq.direct", "other", "")).await.expect("bound");
+    set(&client, "stopped", rate(1_000)).await;
+    for queue in ["stopped", "open"] {
+        assert_eq!(bodies(&receive(cluster.broker(), &host, queue, 3).await), numbers(3));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

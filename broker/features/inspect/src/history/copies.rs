@@ -1,13 +1,13 @@
 //! Searches for the dead letter of a settled message, and for its replay. A cursor keeps only the number of its dead letters, so the
 //! copies are the evidence. Their absence counts only if the search was complete; otherwise the error says what was missed.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use geminga_base::errors::Refusal;
 use geminga_catalog::{Subscription, Topic};
 use geminga_connections::listener::Connection;
 use geminga_core::{
-    hooks::{DeadLetterBatch, OutgoingDeadLetter},
+    hooks::{DeadLetterBatch, OutgoingDeadLetter, RoutedLetters},
     relay,
 };
 use geminga_messages::DecodedMessage;
@@ -199,11 +199,15 @@ impl<'a> CopySearch<'a> {
             else {
                 continue;
             };
-            let mut others = 0_u64;
+            // By producer name, since a letter may be repeated under another one.
+            let mut others = BTreeMap::<String, u64>::new();
             let is_copy = |seen: &DecodedMessage<'_>| {
-                let is_own = seen.delivery.producer_name == cursor.dead_letter_producer;
+                let producer = &seen.delivery.producer_name;
+                let is_own = RoutedLetters::base_of(producer) == cursor.dead_letter_producer;
                 let is_like = seen.content.as_ref().is_ok_and(|it| is_same(it, &expected.record));
-                others += u64::from(is_own && !is_like);
+                if is_own && !is_like {
+                    *others.entry(producer.clone()).or_default() += 1;
+                }
                 is_own && is_like && seen.delivery.publish_time_ms >= publish_time_ms
             };
             let outcome = match self.readable(&name).await {
@@ -215,7 +219,9 @@ impl<'a> CopySearch<'a> {
                     status.last_error = reason(&copy.record, ROUTED_REASONS[0]);
                     status.dead_letters.push(copy.position);
                 }
-                Ok(_) if others >= cursor.dead_letters => return Ok(None),
+                Ok(_) if others.values().copied().max().unwrap_or(0) >= cursor.dead_letters => {
+                    return Ok(None);
+                }
                 Ok(_) => {}
                 Err(refusal) => doubt = refusal,
             }
