@@ -184,3 +184,21 @@ async fn no_topic_is_terminated_below_feature_level_18() {
     cluster.start_broker(|settings| settings.broker.feature_level_max = 17).await;
     run(&cluster, &[(204, "PUT @", ""), (412, "POST @/terminate", "")]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_half_message_is_refused_if_its_key_belongs_to_a_terminated_partition() {
+    let cluster = Cluster::start().await;
+    let client = subscribed(&cluster, 2, SubscriptionType::Shared).await;
+    terminate(&cluster, &format!("{TOPIC}-partition-0")).await;
+    let mut confirmed = 0;
+    for key in 0..20_u32 {
+        match prepare(&client, message(key, "x"), 0).await {
+            Ok(half) => {
+                assert_eq!(commit(&client, &half).await.expect("committed").segment, 1);
+                confirmed += 1;
+            }
+            Err(status) => assert_eq!(fact(&status, "terminated"), "true"),
+        }
+    }
+    assert!((1..20).contains(&confirmed), "{confirmed}");
+}

@@ -174,7 +174,9 @@ impl HalfMessages {
         let shared = &self.core;
         let check_after_ms = field("check_after_ms", request.check_after_ms, CHECK_AFTER_MS)?;
         let message = request.message.ok_or_else(|| Refusal::request("message is missing"))?;
-        let sent = geminga_messages::batch(vec![OutgoingMessage::from(message.clone())], 1..=1);
+        let outgoing = OutgoingMessage::from(message.clone());
+        let key = outgoing.record.key.clone();
+        let sent = geminga_messages::batch(vec![outgoing], 1..=1);
         geminga_publish::check_batch(&sent, &session.connection, &shared.config.limits)?;
         let words = "half messages are not available until every node is upgraded";
         let since = if checker_group.is_empty() {
@@ -185,7 +187,8 @@ impl HalfMessages {
         shared.feature_level.check(since, words, shared.catalog.store()).await?;
         let topic = self.half_topic(session, &request.topic, true).await?;
         session.note_activity(ActivityName::producer(&topic.name), 1, sent.payload.len() as u64);
-        topic.check_takes_messages(segment)?;
+        let of_key = key.as_deref().map(|key| topic.segment_of_key(key));
+        topic.check_takes_messages(segment.or(of_key))?;
         geminga_publish::check_rules_ahead(shared, &topic, &sent)?;
         let (nonce, traceparent) = (shared.random.u64(), sent.traceparent.clone());
         let above = shared.policies.get(&shared.catalog, Some(topic.name.namespace())).await?;
