@@ -46,7 +46,11 @@ impl FindCall {
         request: FindMessagesRequest,
     ) -> Self {
         let mut scopes = context.authorizer.scopes(caller, Action::Consume);
-        scopes.retain(|scope| !matches!(scope, Scope::Subscription(..)));
+        scopes.retain(|scope| match scope {
+            Scope::Subscription(..) => false,
+            Scope::Topic(_) => !context.authorizer.hides(caller, Action::Consume, scope),
+            _ => true,
+        });
         Self { request, scopes }
     }
 }
@@ -103,6 +107,7 @@ impl fmt::Display for Position {
 struct TopicNames<'a> {
     shared: &'a SharedContext,
     namespace: &'a NamespaceName,
+    caller: &'a AuthenticatedCaller,
     scopes: &'a [Scope],
     after: Option<TopicName>,
     ready: VecDeque<TopicName>,
@@ -117,7 +122,9 @@ impl TopicNames<'_> {
             self.after = Some(topics.last()?.name.clone());
             for topic in topics {
                 let its = Scope::Topic(topic.name.clone());
-                if self.scopes.iter().any(|scope| scope.contains(&its)) {
+                if self.scopes.iter().any(|scope| scope.contains(&its))
+                    && !self.shared.authorizer.hides(self.caller, Action::Consume, &its)
+                {
                     self.ready.push_back(topic.name.clone());
                 }
             }
@@ -141,6 +148,7 @@ pub(crate) async fn find(
     let mut names = TopicNames {
         shared: &shared.core,
         namespace,
+        caller: &connection.pass().caller,
         scopes: &scopes,
         after: None,
         ready: VecDeque::new(),

@@ -3,7 +3,9 @@
 use geminga_amqp::codec::{BasicPublish, ConfirmSelect, ExchangeDeclare, QueueBind};
 use geminga_exchanges::{AmqpProperties, FieldValue};
 use geminga_proto::{
-    admin::v1::{DeletePrincipalRequest, ListTopicsRequest, access_client::AccessClient},
+    admin::v1::{
+        DeletePrincipalRequest, FindMessagesRequest, ListTopicsRequest, access_client::AccessClient,
+    },
     reason::Reason,
     v1::OpenPublish,
 };
@@ -97,6 +99,9 @@ async fn a_denial_ends_and_refuses_native_streams_that_the_grant_of_an_entry_all
     let listed = app.admin().list_topics(request).await.expect("listed").into_inner().topics;
     assert_eq!(Vec::from_iter(listed.iter().map(|topic| topic.name.as_str())), [OPEN]);
     assert_eq!(admin.produce("secret", 0, plain(&["x"])).await.0, Code::NONE, "it is exempt");
+    let search = FindMessagesRequest { text: "x".into(), ..Default::default() };
+    let (found, _) = crate::history::find(&app, search).await.expect("the others are searched");
+    assert!(found.iter().all(|place| place.starts_with("open ")), "{found:?}");
 
     assert_eq!(delete_denials(&mut admin).await, 2);
     app.producer(SECRET).await;
