@@ -132,6 +132,8 @@ impl Subscription {
     pub const DUE_MARK: &[u8] = b"\0due";
     /// The attributes of a share group's subscription with `read_uncommitted`. Since feature level 18.
     pub const UNCOMMITTED_MARK: &[u8] = b"\0uncommitted";
+    /// The same with `read_committed`. A subscription with neither mark is older, and `read_uncommitted` has no effect on it.
+    pub const COMMITTED_MARK: &[u8] = b"\0committed";
 
     /// Whether it is the one with this id, rather than a later one of the same name, and is not being deleted.
     pub fn is_still(&self, id: SubscriptionId) -> bool {
@@ -211,6 +213,12 @@ impl Subscription {
     /// Whether it gets the messages of open and of aborted transactions (TX10).
     pub fn reads_uncommitted(&self) -> bool {
         self.is_of_share_group() && self.attributes.starts_with(Self::UNCOMMITTED_MARK)
+    }
+
+    /// Whether it follows the isolation level of its share group.
+    pub fn follows_isolation(&self) -> bool {
+        self.reads_uncommitted()
+            || (self.is_of_share_group() && self.attributes.starts_with(Self::COMMITTED_MARK))
     }
 
     /// Whether a Kafka share group is creating it, and may still have to move its cursors from the earliest message to a time.

@@ -64,7 +64,8 @@ pub(crate) fn decide(
     }
     let listed = match attributes.strip_prefix(MARK) {
         Some(list) => InUse::decode(list).ok(),
-        None => attributes.is_empty().then(InUse::default),
+        None => (attributes.is_empty() || attributes == Subscription::COMMITTED_MARK)
+            .then(InUse::default),
     };
     let Some(before) =
         listed.filter(|listed| filter.is_empty() || filter == listed.union(FEATURE_LEVEL))

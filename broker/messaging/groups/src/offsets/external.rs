@@ -17,7 +17,7 @@ use geminga_proto::{
     internal::v1::segment_request::SeekSegment,
     names::{NamespaceName, SubscriptionName, TopicName},
     reason::Reason,
-    v1::{ReadFrom, SubscriptionSettings, SubscriptionStart, read_from::From},
+    v1::{ReadFrom, SubscriptionSettings, SubscriptionStart, SubscriptionType, read_from::From},
 };
 use geminga_runtime::boxed;
 
@@ -42,11 +42,12 @@ fn has_changed() -> Refusal {
 }
 
 fn attributes_of_level(reads_uncommitted: bool) -> Bytes {
-    if reads_uncommitted {
-        Bytes::from_static(Subscription::UNCOMMITTED_MARK)
+    let mark = if reads_uncommitted {
+        Subscription::UNCOMMITTED_MARK
     } else {
-        Bytes::new()
-    }
+        Subscription::COMMITTED_MARK
+    };
+    Bytes::from_static(mark)
 }
 
 impl ConsumerGroups {
@@ -78,10 +79,14 @@ impl ConsumerGroups {
             queue: None,
         };
         let reserves = matches!(start, GroupStart::Reserved);
+        let has_level = shared.feature_level.get() >= Feature::KafkaProvisioning.level()
+            && request.settings.as_ref().is_some_and(|it| it.r#type() == SubscriptionType::Shared);
         let attributes = if reserves {
             Bytes::from_static(Subscription::RESERVED_MARK)
-        } else {
+        } else if has_level || reads_uncommitted {
             attributes_of_level(reads_uncommitted)
+        } else {
+            Bytes::new()
         };
         let beginning = NewSubscriptionOptions {
             of_group: true,
@@ -132,7 +137,8 @@ impl ConsumerGroups {
         Ok(made)
     }
 
-    /// Sets whether a share group's subscription gets the messages of open and of aborted transactions.
+    /// Sets whether a share group's subscription gets the messages of open and of aborted transactions. From then on it
+    /// follows the level of its group. Only for feature level 18 or later.
     ///
     /// # Errors
     /// BUSY if a native consumer has adopted it; as `update_subscription`.

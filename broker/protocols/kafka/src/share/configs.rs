@@ -48,25 +48,22 @@ async fn check_timing(client: &Client, configs: &GroupConfig) -> Result<(), Fail
     Ok(())
 }
 
-/// The subscriptions that must change for this level. Refuses a level that one of them, or some broker of the cluster, would not honour.
-async fn with_other_level(
-    client: &Client,
+/// The subscriptions that these changes give the level `reads_uncommitted`. Programs for earlier releases set `read_uncommitted`
+/// without effect, so an older subscription follows the level only once `read_committed` was set by name.
+fn with_other_level(
     queues: &[Queue],
+    changes: &[ChangedConfig],
     reads_uncommitted: bool,
-) -> Result<Vec<Queue>, Failure> {
-    if reads_uncommitted {
-        let words = "a share group can read uncommitted records once every node is upgraded";
-        client.kafka.core.require_feature_level(Feature::KafkaProvisioning.level(), words).await?;
-    }
-    let mut others = queues.to_vec();
-    others.retain(|queue| queue.1.reads_uncommitted() != reads_uncommitted);
-    if let Some((topic, native)) = others.iter().find(|queue| !queue.1.is_of_share_group()) {
-        return Err(invalid(format!(
-            "subscription {} of {} belongs to native workers, which read only committed messages",
-            native.name, topic.name
-        )));
-    }
-    Ok(others)
+) -> Vec<Queue> {
+    let sets = |change: &ChangedConfig| {
+        change.name == ISOLATION && change.config_operation == SET && change.value.is_some()
+    };
+    let takes_older = !reads_uncommitted && changes.iter().any(sets);
+    let must_change = |found: &Subscription| match found.follows_isolation() {
+        true => found.reads_uncommitted() != reads_uncommitted,
+        false => takes_older && found.is_of_share_group(),
+    };
+    queues.iter().filter(|queue| must_change(&queue.1)).cloned().collect()
 }
 
 impl Group<'_> {
@@ -177,8 +174,9 @@ async fn change(
         }
     }
     let sets_level = replaces || changes.iter().any(|change| change.name == ISOLATION);
-    let to_other_level = if sets_level {
-        with_other_level(client, &queues, after.reads_uncommitted).await?
+    let has_levels = client.kafka.core.feature_level() >= Feature::KafkaProvisioning.level();
+    let to_other_level = if sets_level && has_levels {
+        with_other_level(&queues, changes, after.reads_uncommitted)
     } else {
         Vec::new()
     };
@@ -188,9 +186,13 @@ async fn change(
     // Subscriptions that are created from now on get the new values.
     let groups = &client.kafka.services.groups;
     let edit_stored = |stored: &mut GroupConfig| {
-        as_shown(stored);
-        edit(stored);
-        as_stored(stored);
+        if has_levels {
+            as_shown(stored);
+            edit(stored);
+            as_stored(stored);
+        } else {
+            edit(stored);
+        }
     };
     groups.change_group_config(session, &client.namespace, id, &configs, edit_stored).await?;
     for (topic, found) in &to_other_level {
@@ -209,7 +211,9 @@ async fn change(
     }
     let is_seen = || {
         let mut all = updates.iter();
-        let has_level = |seen: Subscription| seen.reads_uncommitted() == after.reads_uncommitted;
+        let has_level = |seen: Subscription| {
+            seen.follows_isolation() && seen.reads_uncommitted() == after.reads_uncommitted
+        };
         all.all(|(queue, to)| group.seen(&queue.0).is_none_or(|seen| seen.settings == *to))
             && to_other_level.iter().all(|queue| group.seen(&queue.0).is_none_or(has_level))
     };

@@ -89,7 +89,7 @@ async fn a_change_of_the_level_applies_to_the_records_that_are_not_settled() {
 
 #[tokio::test]
 async fn a_group_that_stored_the_level_when_it_had_no_effect_reads_committed_records_and_says_so() {
-    let (mut cluster, mut wire) = filled(&["first"], &[]).await;
+    let (cluster, mut wire) = filled(&["first"], &[]).await;
     abort_one(&cluster, &mut wire).await;
     let key = keys::namespace(&NamespaceName::parse("public/default").expect("a name"));
     let stored = cluster.own_store().get(&key).await.expect("read").1.expect("it exists");
@@ -103,11 +103,29 @@ async fn a_group_that_stored_the_level_when_it_had_no_effect_reads_committed_rec
     assert_eq!(shown_level(&mut wire).await, COMMITTED.1);
     let mut member = Member::join(cluster.broker(), "m").await;
     assert_eq!(counts(&member.take(2).await), [("first", 1), ("behind", 1)]);
+}
 
+#[tokio::test]
+async fn an_older_subscription_follows_the_level_only_after_read_committed_was_set() {
+    let (mut cluster, mut wire) = filled(&["first"], &[]).await;
+    abort_one(&cluster, &mut wire).await;
     kill_and_hold_level(&mut cluster, 17).await;
-    cluster.start_broker(|settings| listens(&mut settings.broker)).await;
-    let set = async || Wire::to(cluster.broker()).await.configure_share_group(&[UNCOMMITTED]).await;
-    assert_eq!(set().await, Code::REQUEST_TIMED_OUT);
+    cluster.start_broker(|settings| short_grace(&mut settings.broker)).await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_eq!(wire.configure_share_group(&[UNCOMMITTED]).await, Code::NONE);
+    let mut member = Member::join(cluster.broker(), "m").await;
+    let all = member.take(2).await;
+    assert_eq!(counts(&all), [("first", 1), ("behind", 1)]);
+    assert_eq!(member.acknowledge(&all, &[ACCEPT]).await, Code::NONE);
+    assert_eq!(shown_level(&mut wire).await, COMMITTED.1);
+
     remove_older_broker(&cluster).await;
-    eventually("the level is accepted", async || set().await == Code::NONE).await;
+    eventually("the level rises", async || cluster.broker().access().handle().feature_level() > 17)
+        .await;
+    for (set, shown) in
+        [(UNCOMMITTED, COMMITTED), (COMMITTED, COMMITTED), (UNCOMMITTED, UNCOMMITTED)]
+    {
+        assert_eq!(wire.configure_share_group(&[set]).await, Code::NONE);
+        assert_eq!(shown_level(&mut wire).await, shown.1);
+    }
 }
