@@ -238,6 +238,14 @@ async fn admitted_seek(
     let (topic, subscription) =
         subscription_for(shared, connection, &request.topic, &request.subscription).await?;
     let mut ids = subscription.segments_named(&topic, request.segment)?;
+    for reset in &subscription.batch_resets {
+        let is_moved = ids.iter().any(|id| id.segment == reset.segment);
+        if is_moved && to.from != Some(From::Offset(reset.offset)) {
+            // A note that stays can only hide settled messages, so a seek does not fail for it.
+            let _or_later =
+                shared.catalog.take_batch_reset(topic.id, &subscription.name, *reset).await;
+        }
+    }
     // Parents first: a child that was moved before its parent could get a yes for the parent's old position (SP6).
     ids.sort_by_key(|id| id.segment);
     let mut ids = VecDeque::from(ids);

@@ -94,3 +94,23 @@ async fn a_topic_without_exact_seeks_goes_by_the_brokers_clock_and_to_the_start_
         assert_eq!(position(&cluster).await, by_id);
     }
 }
+
+#[tokio::test]
+async fn a_later_seek_ends_a_reset_into_a_batch() {
+    let (cluster, mut wire) = start().await;
+    wire.open(&producer(0, "t")).await.expect("opened");
+    let exclusive = consumer(0, "t", Sharing::Exclusive);
+    wire.subscribe(&exclusive, 0).await.expect("subscribed");
+    let (ledger, _) = wire.publish(&batch(4)).await;
+    wire.close_consumer(0).await.expect("closed");
+    let inside = json!({"ledgerId": ledger, "entryId": 0, "batchIndex": 2}).to_string();
+    admin(&cluster, "POST", "subscription/s/resetcursor", &inside).await;
+    admin(&cluster, "POST", "subscription/s/resetcursor/0", "").await;
+
+    wire.subscribe(&exclusive, 0).await.expect("subscribed");
+    let seek = pb::Seek { id: Some(id((ledger, 0), &[0b1100])), ..Default::default() };
+    wire.succeed(Kind::Seek, &seek).await.expect("sought");
+    assert_eq!(position(&cluster).await, 2);
+    wire.subscribe(&exclusive, 4).await.expect("subscribed");
+    assert!(wire.receive().await.command.ack_set.is_empty());
+}

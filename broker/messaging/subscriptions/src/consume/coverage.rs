@@ -103,20 +103,24 @@ impl Subscriptions {
         Ok(found.is_some_and(|found| found.coverage.covers(segment)))
     }
 
-    /// The client libraries that have ever acknowledged a part of a batch on the subscription, one bit each.
+    /// The client libraries that have ever acknowledged a part of a batch on the subscription, one bit each; and the offset inside
+    /// a batch to which it was reset on this segment.
     ///
     /// # Errors
     /// As [`Self::lookup`].
     #[boxed]
-    pub async fn batch_index_clients(
+    pub async fn batch_notes(
         &self,
         session: &Session,
         topic: &TopicName,
         name: &SubscriptionName,
-    ) -> Result<u32, Refusal> {
+        segment: u32,
+    ) -> Result<(u32, Option<u64>), Refusal> {
         let topic = session.lookup(topic, 0).await?;
         let found = self.core.catalog.subscription_of(topic.id, name).await?;
-        Ok(found.map_or(0, |found| found.flags.batch_index_clients))
+        let Some(found) = found else { return Ok((0, None)) };
+        let reset = found.batch_resets.iter().find(|reset| reset.segment == segment);
+        Ok((found.flags.batch_index_clients, reset.map(|reset| reset.offset)))
     }
 
     /// Adds the library of a consumer that the caller has open.
@@ -152,7 +156,7 @@ impl Subscriptions {
         self.core.catalog.note_batch_reset(topic.id, name, BatchReset { segment, offset }).await
     }
 
-    /// Takes such a note away for a consumer that the caller has open. False: there was none.
+    /// Takes such a note away, for a consumer that the caller has open or after its reset has failed. False: there was none.
     ///
     /// # Errors
     /// As [`Self::lookup`].

@@ -267,7 +267,15 @@ async fn reset_to_id(asked: &Asked<'_>, target: &Target, name: &str) -> Result<(
         .subscriptions
         .note_batch_reset(asked.session, &target.topic.name, &subscription, position)
         .await?;
-    seek(asked, target, name, Place::Offset(offset)).await
+    let sought = seek(asked, target, name, Place::Offset(offset)).await;
+    if sought.is_err() {
+        let _or_by_the_next_seek = asked
+            .services
+            .subscriptions
+            .take_batch_reset(asked.session, &target.topic.name, &subscription, position)
+            .await;
+    }
+    sought
 }
 
 #[boxed]

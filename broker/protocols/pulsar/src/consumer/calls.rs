@@ -171,7 +171,8 @@ impl Consumer {
             (None, Some(time_ms)) => at(Place::TimeMs(u64::try_from(time_ms).unwrap_or(0))),
             (None, None) => return Err(Refusal::request("a seek needs a message id or a time")),
         };
-        if !self.is_reader() && request.id.is_some() {
+        // An older owner finds a time for a subscription only in the seek itself: a search would pass batches that are addressed to it.
+        if !self.is_reader() && (request.id.is_some() || !self.log.has_exact_seeks().await?) {
             return Ok(to);
         }
         let to = self.log.fixed(to).await?;

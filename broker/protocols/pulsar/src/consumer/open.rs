@@ -116,6 +116,7 @@ pub(super) async fn open(
         compacted: request.read_compacted(),
         had_queue_settings: false,
         batch_index_clients: None,
+        batch_reset: None,
         start_entry: None,
     };
     let from = match (start, request.rollback_s()) {

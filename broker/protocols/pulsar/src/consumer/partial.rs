@@ -68,13 +68,15 @@ impl Log {
         {
             // The cache may not have the change yet that came just before this consumer.
             let session = self.client.session();
-            let stored = self.client.services().subscriptions.batch_index_clients(
+            let stored = self.client.services().subscriptions.batch_notes(
                 &session,
                 &self.partition.name.topic,
                 &name,
+                self.partition.segment.segment,
             );
             let stored = timeout(STORE_WAIT_MAX, stored).await;
-            self.batch_index_clients = Some(stored.ok().and_then(Result::ok).unwrap_or(0));
+            let (clients, reset) = stored.ok().and_then(Result::ok).unwrap_or_default();
+            (self.batch_index_clients, self.batch_reset) = (Some(clients), reset);
         }
         let form = self.cached_partial_form();
         let shows_settled =
@@ -83,13 +85,21 @@ impl Log {
     }
 
     /// Whether this is the first delivery after a reset into its batch.
-    async fn takes_reset(&self, delivery: &Delivery) -> bool {
+    async fn takes_reset(&mut self, delivery: &Delivery) -> bool {
         let first = delivery.deliver.first().filter(|range| range.first > delivery.base_offset);
         let (Some(range), Ok(name)) = (first, SubscriptionName::parse(&self.subscription)) else {
             return false;
         };
-        let (session, position) =
-            (self.client.session(), (self.partition.segment.segment, range.first));
+        let position = (self.partition.segment.segment, range.first);
+        let cached =
+            self.client.services().groups.ready_subscription(&self.partition.name.topic, &name);
+        let is_cached = cached.is_some_and(|(_, found)| {
+            found.batch_resets.iter().any(|reset| (reset.segment, reset.offset) == position)
+        });
+        if self.batch_reset.take_if(|offset| *offset == range.first).is_none() && !is_cached {
+            return false;
+        }
+        let session = self.client.session();
         let taken = self.client.services().subscriptions.take_batch_reset(
             &session,
             &self.partition.name.topic,

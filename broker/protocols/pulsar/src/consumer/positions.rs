@@ -27,6 +27,8 @@ pub(super) struct Log {
     pub had_queue_settings: bool,
     /// The libraries that acknowledge parts of batches on the subscription; none until that is needed.
     pub batch_index_clients: Option<u32>,
+    /// The offset inside a batch to which the subscription had been reset when those libraries were read.
+    pub batch_reset: Option<u64>,
     /// The offset at which a reader starts, if that is also the entry of the id that it has named.
     pub start_entry: Option<u64>,
 }
@@ -51,6 +53,13 @@ impl Log {
         self.client
             .retrying(|| self.client.services().subscriptions.peek(&session, request.clone()))
             .await
+    }
+
+    /// Whether the topic has the setting `exact_seeks`.
+    pub(super) async fn has_exact_seeks(&self) -> Result<bool, Refusal> {
+        let session = self.client.session();
+        let topic = Box::pin(session.lookup(&self.partition.name.topic, 0)).await?;
+        Ok(topic.kafka.exact_seeks)
     }
 
     /// The entry that contains this offset, and the end of the log.
