@@ -273,6 +273,32 @@ async fn a_producer_that_takes_over_a_name_numbers_above_the_earlier_one_and_sto
     assert_eq!(counts(&client).await.iter().sum::<u64>(), 40);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn takeovers_in_quick_succession_get_rising_numbers() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 2).await;
+    let taking_over = SendRequest { producer_name: "app".into(), ..asking_for_epoch() };
+    let mut numbers = vec![send(&client, taking_over.clone()).await.next_sequence];
+    assert_all(&send(&client, call(numbers[0], 1)).await, is_new);
+    for _ in 0..10 {
+        numbers.push(send(&client, taking_over.clone()).await.next_sequence);
+    }
+    assert!(numbers.is_sorted_by(|earlier, later| earlier + 100_000 < *later), "{numbers:?}");
+}
+
+#[tokio::test]
+async fn compressed_messages_are_neither_offered_nor_taken_below_feature_level_18() {
+    let mut cluster = Cluster::start().await;
+    kill_and_hold_level(&mut cluster, 17).await;
+    cluster.start_broker(|_| {}).await;
+    let client = cluster.client().await;
+    assert!(!send(&client, asking_for_epoch()).await.takes_compressed);
+    let compressed = Some(compressed(Codec::Zstd, &[message("k", "v".repeat(1_000))]));
+    let sent = messages::send(&client, SendRequest { compressed, ..sending([]) }).await;
+    assert_eq!(fact(&sent.expect_err("refused"), "feature_level"), "17");
+}
+
 fn compressed(codec: Codec, messages: &[Message]) -> CompressedMessages {
     let plain = MessageList { messages: messages.to_vec() }.encode_to_vec();
     CompressedMessages {

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use geminga_base::{config::FRAME_OVERHEAD_BYTES, errors::Refusal};
-use geminga_core::Session;
+use geminga_core::{Session, context::SharedContext};
 use geminga_proto::{
+    Feature,
     reason::Reason,
     records::{self, Records},
     v1::{self, Batch, Codec, SendRequest},
@@ -13,17 +14,22 @@ use prost::Message;
 
 use crate::{FIELDS_MAX, OutgoingMessage, at_most, count_fields};
 
+/// The feature level from which every broker takes compressed messages. A caller's next call may reach any of them.
+pub(crate) const LEVEL: u32 = Feature::ReadCalls.level();
 /// The estimated memory of a decoded field.
 const FIELD_BYTES: usize = 128;
 
 /// Moves the messages out of a request that passed the permission check. A compressed one keeps its codec.
 pub(crate) async fn take_messages(
+    core: &SharedContext,
     session: &Session,
     request: &mut SendRequest,
 ) -> Result<Vec<OutgoingMessage>, Refusal> {
     let Some(compressed) = &mut request.compressed else {
         return Ok(request.messages.drain(..).map(OutgoingMessage::from).collect());
     };
+    let words = "Send does not accept compressed messages until every node is upgraded";
+    core.feature_level.check(LEVEL, words, core.catalog.store()).await?;
     if !request.messages.is_empty() {
         return Err(Refusal::request("a call has either messages or compressed, not both"));
     }

@@ -23,7 +23,7 @@ use geminga_subscriptions::publish_anywhere;
 use crate::{
     CONCURRENT, Messages, OutgoingMessage, at_most,
     batches::batch_of,
-    compressed::compress,
+    compressed::{self, compress},
     parts::{Part, split},
     sent,
 };
@@ -191,7 +191,8 @@ fn response(
         }
     }
     let layout_epoch = if names_layout { latest_epoch } else { 0 };
-    Ok(SendResponse { receipts, layout_epoch, takes_compressed: true, next_sequence: 0 })
+    let takes_compressed = shared.feature_level.get() >= compressed::LEVEL;
+    Ok(SendResponse { receipts, layout_epoch, takes_compressed, next_sequence: 0 })
 }
 
 /// Refuses the whole call for errors that can be detected before anything is stored.

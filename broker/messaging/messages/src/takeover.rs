@@ -2,9 +2,10 @@
 //!
 //! The number after the last stored one would not do: a call of the earlier producer may still be on its way with it, and the new
 //! producer's message would count as a duplicate. So the number is far above the stored ones. It also rises with the clock, faster than a
-//! producer counts, because the earlier producer may have stored nothing yet.
+//! producer counts, because the earlier producer may have stored nothing yet. The answer waits until the clock has passed its number, so
+//! the next takeover gets a higher one.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use geminga_base::errors::Refusal;
 use geminga_connections::listener::Connection;
@@ -14,12 +15,15 @@ use geminga_proto::{
     names::{ProducerName, TopicName},
     v1::{SendRequest, SendResponse},
 };
+use tokio::time::sleep;
 
 use crate::{Messages, send::send};
 
-/// The least distance from the last stored number.
-const GAP: u64 = 1 << 32;
 const NUMBERS_PER_MS: u64 = 1 << 20;
+/// The least distance from the last stored number, in milliseconds of the clock.
+const GAP_MS: u64 = 16;
+/// Numbers that are further ahead come from a clock that was wrong. No answer waits for them.
+const WAIT_MS_MAX: u64 = 2_000;
 
 /// Whether a call without messages asks for that number.
 pub(crate) fn is_asked(request: &SendRequest) -> bool {
@@ -39,7 +43,15 @@ pub(crate) async fn answer(
     let call = ReadProducers { names: vec![request.producer_name.clone()] };
     let stored = relay::ask_each(core, &topic, call).await?;
     let last = stored.iter().flatten().map(|of_segment| of_segment.sequence).max().unwrap_or(0);
-    let lowest = last.saturating_add(GAP).max(core.catalog.now_ms().saturating_mul(NUMBERS_PER_MS));
+    let now_ms = core.catalog.now_ms();
+    let at_ms = now_ms.max(last / NUMBERS_PER_MS + 1 + GAP_MS);
+    let at_ms = if at_ms - now_ms <= WAIT_MS_MAX {
+        sleep(Duration::from_millis(at_ms - now_ms + 1)).await;
+        at_ms
+    } else {
+        at_ms + WAIT_MS_MAX
+    };
+    let lowest = at_ms.saturating_mul(NUMBERS_PER_MS);
     // Two producers may ask in the same millisecond.
     let next_sequence = lowest.saturating_add(core.random.u64() % (NUMBERS_PER_MS / 2));
     Ok(SendResponse { next_sequence, ..response })

@@ -30,7 +30,7 @@ impl Messages {
         let mut admitted = self.admit_send(session, &request);
         let mut messages = Vec::new();
         if admitted.is_ok() {
-            match session.counted(take_messages(session, &mut request).await) {
+            match session.counted(take_messages(&self.core, session, &mut request).await) {
                 Ok(taken) => messages = taken,
                 Err(refusal) => admitted = Err(refusal),
             }

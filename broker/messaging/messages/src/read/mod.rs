@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use geminga_base::errors::Refusal;
 use geminga_catalog::Topic;
 use geminga_connections::listener::{ActivityName, Connection, delivered};
@@ -27,14 +27,17 @@ use geminga_proto::{
     },
     names::TopicName,
     reason::Reason,
-    v1::{ReadFrom, ReadRequest, ReadResponse, SubscriptionStart, read_from, read_request::Start},
+    v1::{
+        Delivery, ReadFrom, ReadRequest, ReadResponse, SubscriptionStart, read_from,
+        read_request::Start,
+    },
 };
 use geminga_subscriptions::AnswerMemory;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::answer::Answer;
-use crate::{CONCURRENT, at_most};
+use crate::at_most;
 
 const WAIT_MS_MAX: u64 = 30_000;
 /// The messages of a call that does not say how many.
@@ -93,6 +96,9 @@ struct Reading<'a> {
     /// The segment that is read first.
     turn: u32,
     answer: Answer,
+    /// The batches of the answer, and the one charge for them all. It lasts as that of a pull does.
+    opened: Vec<Delivery>,
+    memory: Option<AnswerMemory>,
 }
 
 impl<'a> Reading<'a> {
@@ -129,6 +135,8 @@ impl<'a> Reading<'a> {
             ends: BTreeMap::new(),
             turn: position.turn,
             answer: Answer::new(messages_max),
+            opened: Vec::new(),
+            memory: None,
         })
     }
 
@@ -136,8 +144,9 @@ impl<'a> Reading<'a> {
         let began = Instant::now();
         let deadline = began + Duration::from_millis(self.request.wait_ms);
         let skip_until = deadline.max(began + SKIP_MAX);
+        let mut has_moved = true;
         loop {
-            self.find_ends().await?;
+            self.find_ends(has_moved).await?;
             let mut passes = 1;
             while self.pass().await?
                 && (self.answer.messages.is_empty() || passes < PASSES_MAX)
@@ -148,7 +157,7 @@ impl<'a> Reading<'a> {
             if !self.answer.messages.is_empty() || Instant::now() >= deadline {
                 return Ok(self.into_response());
             }
-            self.wait(deadline).await;
+            has_moved = self.wait(deadline).await;
             if let Some(seen) = self.core.metadata_cache.topic_named(&self.topic.name)
                 && seen.id == self.topic.id
                 && seen.segments.len() > self.topic.segments.len()
@@ -158,24 +167,40 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Gives each segment of the call its place and its ends.
-    async fn find_ends(&mut self) -> Result<(), Refusal> {
-        let segments = self.segments();
-        let mut places = BTreeMap::new();
-        for some in segments.chunks(CONCURRENT) {
-            let mut calls = Vec::with_capacity(some.len());
-            for segment in some {
-                calls.push(self.ask(*segment, 0));
-            }
-            let reads = try_join_all(calls).await?;
-            for (&segment, read) in some.iter().zip(reads) {
-                let LogRead { next, horizon, stable_offset, log_end, .. } = read;
-                places.insert(segment, Place { segment, next, horizon });
-                self.ends.insert(segment, LogEnds { stable_offset, log_end });
-            }
+    /// Gives each segment of the call its place and its ends, with one call to each owner. Unless an end `has_moved`, only those
+    /// are asked that the wait has not watched.
+    async fn find_ends(&mut self, has_moved: bool) -> Result<(), Refusal> {
+        let mut segments = self.segments();
+        self.places.retain(|segment, _| segments.binary_search(segment).is_ok());
+        segments.retain(|segment| {
+            has_moved || !self.ends.contains_key(segment) || self.waits_for_parent(*segment)
+        });
+        let mut calls = Vec::with_capacity(segments.len());
+        for &segment in &segments {
+            calls.push(self.topic.segment(segment).map(|id| (id, self.call(segment, 0))));
+        }
+        let within = Some(self.core.config.limits.unary_deadline);
+        let reads = relay::ask_all(self.core, calls, within).await;
+        for (segment, read) in segments.into_iter().zip(reads) {
+            let LogRead { next, horizon, stable_offset, log_end, .. } = read?;
+            self.places.insert(segment, Place { segment, next, horizon });
+            self.ends.insert(segment, LogEnds { stable_offset, log_end });
         }
         // Everything in a later segment is newer than the reader.
-        (self.places, self.start) = (places, EARLIEST);
+        self.start = EARLIEST;
+        Ok(())
+    }
+
+    /// Replaces the answer's charge by one that includes these batches. With two, a call could wait for memory that it has itself.
+    async fn charge(&mut self, deliveries: &[Delivery]) -> Result<(), Refusal> {
+        if deliveries.is_empty() {
+            return Ok(());
+        }
+        self.opened.extend_from_slice(deliveries);
+        drop(self.memory.take());
+        let (connection, tenant) = (self.connection, self.connection.tenant());
+        let memory = AnswerMemory::for_pull(self.core, connection, &tenant, &self.opened).await?;
+        self.memory = Some(memory);
         Ok(())
     }
 
@@ -190,11 +215,9 @@ impl<'a> Reading<'a> {
                 continue;
             }
             let read = self.ask(segment, self.answer.free).await?;
-            let (connection, tenant) = (self.connection, self.connection.tenant());
-            let memory = AnswerMemory::for_pull(self.core, connection, &tenant, &read.deliveries);
-            let _memory = memory.await?;
+            self.charge(&read.deliveries).await?;
             let activity = ActivityName::consumer(&self.topic.name, "", "");
-            connection.client().call(activity, delivered(&read.deliveries));
+            self.connection.client().call(activity, delivered(&read.deliveries));
             let count = self.answer.messages.len();
             let next = self.answer.add(segment, &read.deliveries).unwrap_or(read.next);
             has_moved |= next > self.places[&segment].next;
@@ -209,11 +232,11 @@ impl<'a> Reading<'a> {
         Ok(has_moved)
     }
 
-    /// Reads a segment from its place. For 0 messages the owner only finds the offset and the ends.
-    async fn ask(&self, segment: u32, messages_max: u32) -> Result<LogRead, Refusal> {
+    /// The read of a segment from its place. For 0 messages the owner only finds the offset and the ends.
+    fn call(&self, segment: u32, messages_max: u32) -> ReadLog {
         let place = self.places.get(&segment);
         let from = place.map_or(self.start, |place| read_from::From::Offset(place.next));
-        let call = ReadLog {
+        ReadLog {
             from: Some(ReadFrom { from: Some(from) }),
             messages_max,
             client: self.connection.pass().address.to_string(),
@@ -223,7 +246,11 @@ impl<'a> Reading<'a> {
                 horizon: place.and_then(|place| place.horizon),
             }),
             ..ReadLog::default()
-        };
+        }
+    }
+
+    async fn ask(&self, segment: u32, messages_max: u32) -> Result<LogRead, Refusal> {
+        let call = self.call(segment, messages_max);
         let asked = relay::ask(self.core, self.topic.segment(segment)?, call);
         match timeout(self.core.config.limits.unary_deadline, asked).await {
             Ok(read) => read,
@@ -234,19 +261,20 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Waits until another round may find messages.
-    async fn wait(&self, deadline: Instant) {
+    /// Waits until another round may find messages. False if only the time has passed, and no watched end has moved.
+    async fn wait(&self, deadline: Instant) -> bool {
         let mut moves = FuturesUnordered::new();
         for segment in self.segments() {
             if self.is_readable(segment) {
-                return sleep_until(deadline.min(Instant::now() + RETRY_AFTER)).await;
+                sleep_until(deadline.min(Instant::now() + RETRY_AFTER)).await;
+                return true;
             }
             if !self.waits_for_parent(segment) {
                 let id = SegmentId { topic: self.topic.id, segment };
                 moves.push(moved(self.core, id, self.ends[&segment]));
             }
         }
-        let _either = timeout_at(deadline.min(Instant::now() + LOOK_EVERY), moves.next()).await;
+        timeout_at(deadline.min(Instant::now() + LOOK_EVERY), moves.next()).await.is_ok()
     }
 
     /// The segments of the call, in the order of their numbers.
