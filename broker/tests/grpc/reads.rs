@@ -93,7 +93,8 @@ async fn a_position_continues_at_any_broker_and_the_segments_take_turns() {
     );
     sent.expect("stored");
     assert_eq!(values(&response.expect("read").messages), [32]);
-    let some = read_all(&clients[0], ReadRequest { segments: vec![segment.unwrap()], ..reading() });
+    let some =
+        read_all(&clients[0], ReadRequest { segments: Vec::from_iter(segment), ..reading() });
     assert_eq!(some.await.len(), 3);
 }
 

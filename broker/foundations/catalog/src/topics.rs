@@ -338,7 +338,7 @@ impl Topic {
             partitioner: Partitioner::try_from(value.partitioner)
                 .map_err(|_| newer(format!("topic {id} has another partitioner")))?,
             kafka: Arc::new(value.kafka.clone().unwrap_or_default()),
-            pulsar_policies: AnnotatedPolicies::of_topic(&value).if_set(),
+            pulsar_policies: AnnotatedPolicies::of_topic(value).if_set(),
             default_retention_ms: value.default_retention_ms,
             trims_settled: value.trims_settled,
             is_of_queue: value.is_of_queue,
