@@ -154,6 +154,13 @@ async fn data_of_a_standalone_with_a_jump_of_its_clock_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_a_deny_entry_and_exact_seeks_opens_whole() {
+    let (directory, flags) = (samples::EXACT.unpacked(), [("auth-mode", "on".to_owned())]);
+    let server = Server::standalone_with(directory.path(), &flags).await.expect("it opens");
+    compare(&samples::EXACT, &server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -118,6 +118,9 @@ pub(crate) const OPERATE: Sample = sample!("5bff03c", "operate");
 pub(crate) const CLOCK: Sample = sample!("ad6fe6d", "clock");
 /// All that feature level 18 stores for the clients and tools of other brokers, and for mirrors.
 pub(crate) const FOREIGN: Sample = sample!("6286b71", "foreign");
+/// The forms of that level which [`FOREIGN`] lacks: a DENY entry, a namespace with one host name, isolation levels of share groups, a
+/// routing digest, exact seeks, a batch reset and a terminated segment.
+pub(crate) const EXACT: Sample = sample!("9387702", "exact");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
