@@ -46,8 +46,14 @@ fn has_reached_end(wire: &Wire) -> bool {
 
 async fn assert_refuses_rest(cluster: &Cluster) {
     let path = format!("/v1/topics/{TOPIC}/messages");
-    let (_, answer) = rest::post(cluster, &path, json!({"messages": [{"value": "late"}]})).await;
-    assert!(answer.to_string().contains("the topic was terminated"), "{answer}");
+    // After a restart the segment is loading at first.
+    eventually("the refusal names the termination", async || {
+        let late = json!({"messages": [{"value": "late"}]});
+        let (status, answer) = rest::post(cluster, &path, late).await;
+        assert_ne!(status, 200, "{answer}");
+        answer.to_string().contains("the topic was terminated")
+    })
+    .await;
 }
 
 #[tokio::test]
