@@ -163,7 +163,7 @@ async fn a_waiting_batch_is_not_repeated_for_a_change_of_bindings_that_it_cannot
     let (host, client) = (connect(cluster.broker()).await, cluster.client().await);
     let rate = |per_s| Policies { publish_messages_per_s: Some(per_s), ..Policies::default() };
     target(&client, &host, "stopped", rate(0)).await;
-    target(&client, &host, "open", Policies::default()).await;
+    target(&client, &host, "open", rate(1_000)).await;
     host.declare_queue(delay_queue("delay")).await.expect("declared");
     assert_eq!(publish_numbers(&host, "delay", 3).await, [RoutingOutcome::Stored; 3]);
     until_refused(&cluster, "RATE_LIMITED").await;
