@@ -154,9 +154,11 @@ impl Memory {
     }
 
     fn ledgers_as(self, parts: Parts) -> ManagedLedgerConfig {
+        let cache_bytes = self.part(parts.tail_cache).min(4095 * MIB);
         ManagedLedgerConfig {
-            cache_bytes: self.part(parts.tail_cache).min(4095 * MIB),
-            segment_cache_bytes: self.share(16, 16, 32),
+            cache_bytes,
+            // One segment may have all of it, until others want their share.
+            segment_cache_bytes: cache_bytes,
             catch_up_cache_bytes: self.part(parts.catch_up_cache).min(2048 * MIB),
             compaction_table_bytes: self.share(16, 8, 64),
             due_times_bytes: self.share(32, 8, 256),

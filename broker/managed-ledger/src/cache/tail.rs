@@ -22,6 +22,8 @@ use crate::types::StoredBatch;
 const KEPT: Duration = Duration::from_secs(20);
 /// A segment that must evict batches of others frees this part of the cache, so that it seldom has to.
 const FREED_PART: u64 = 32;
+/// One expiry frees no more batches, since it holds up the segment's publishes. Each insert frees two more.
+const EXPIRED_AT_ONCE: usize = 4_096;
 
 /// The tails of all segments.
 #[derive(Debug)]
@@ -59,6 +61,8 @@ struct Batches {
     is_holder: bool,
     /// The batches below this offset are older than this time. It saves a clock read for each batch.
     aged: Option<(Offset, Instant)>,
+    /// The batches below this offset have expired.
+    expired: u64,
 }
 
 impl TailCache {
@@ -84,6 +88,14 @@ impl TailCache {
             batches.bytes -= size(&batch);
             self.bytes.fetch_sub(size(&batch), Relaxed);
         }
+    }
+
+    fn evict_expired(&self, batches: &mut Batches, most: usize) {
+        let kept = batches.queue.len().saturating_sub(most);
+        self.evict(batches, |batches| {
+            batches.queue.len() > kept
+                && batches.queue.front().is_some_and(|first| first.end().0 <= batches.expired)
+        });
     }
 
     fn is_above_share(&self, batches: &Batches, total_max: u64) -> bool {
@@ -127,6 +139,7 @@ impl Tail {
         let (cache, bytes, batch) = (&*self.cache, size(&batch), Arc::new(batch));
         let is_over = |own: &Batches| cache.is_above_share(own, cache.bytes_max);
         let mut own = self.own.lock();
+        cache.evict_expired(&mut own, 2);
         own.queue.push_back(batch);
         own.bytes += bytes;
         cache.bytes.fetch_add(bytes, Relaxed);
@@ -147,11 +160,14 @@ impl Tail {
     /// Evicts expired batches.
     pub(crate) fn expire(&self) {
         let mut own = self.own.lock();
-        if !own.is_holder || own.aged.is_some_and(|(_, at)| at.elapsed() < KEPT) {
+        let is_due = own.is_holder && own.aged.is_none_or(|(_, at)| at.elapsed() >= KEPT);
+        if is_due {
+            own.expired = own.aged.map_or(0, |(end, _)| end.0);
+        }
+        self.cache.evict_expired(&mut own, EXPIRED_AT_ONCE);
+        if !is_due {
             return;
         }
-        let old = own.aged.map_or(Offset(0), |(end, _)| end);
-        self.cache.evict(&mut own, |own| own.queue.front().is_some_and(|first| first.end() <= old));
         let capacity = own.queue.len() * 2;
         own.queue.shrink_to(capacity);
         own.aged = own.queue.back().map(|last| (last.end(), Instant::now()));
@@ -226,6 +242,21 @@ mod tests {
             tail.insert(batch_at(n as u64 * 10));
             assert!(!bases(tail).is_empty() && tail.cache.bytes() <= 3_000);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_tail_expires_in_steps() {
+        let count = 2 * EXPIRED_AT_ONCE as u64;
+        let [tail] = tails(1 << 30, 1 << 30);
+        (0..count).for_each(|n| tail.insert(batch_at(n * 10)));
+        tail.expire();
+        tokio::time::sleep(KEPT).await;
+        tail.expire();
+        assert_eq!(bases(&tail).len(), EXPIRED_AT_ONCE);
+        tail.insert(batch_at(count * 10));
+        assert_eq!(bases(&tail).len(), EXPIRED_AT_ONCE - 1);
+        tail.expire();
+        assert_eq!(bases(&tail), [count * 10]);
     }
 
     #[tokio::test(start_paused = true)]
