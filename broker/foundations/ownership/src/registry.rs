@@ -187,18 +187,20 @@ impl Registry {
 
     /// The segment with the time of its last request, unless a client or a call holds it.
     pub(super) fn unheld(&self, id: SegmentId) -> Option<(Arc<Segment>, Instant)> {
-        let mut slots = self.slots.write();
-        let State::Served { segment, used_at, .. } = &mut slots.get_mut(&id)?.state else {
+        let slots = self.slots.read();
+        let State::Served { segment, used_at, .. } = &slots.get(&id)?.state else {
             return None;
         };
         if segment.has_streams()
             || segment.ledger().is_followed()
             || segment.dispatchers().has_external_consumer()
         {
-            *used_at.get_mut() = Instant::now();
+            *used_at.lock() = Instant::now();
             return None;
         }
-        (other_holders(segment) == 0).then(|| (Arc::clone(segment), *used_at.get_mut()))
+        // A request from now on changes the time, so that no unload begins.
+        let last_use = *used_at.lock();
+        (other_holders(segment) == 0).then(|| (Arc::clone(segment), last_use))
     }
 
     /// Takes a segment from [`Self::unheld`] out of service, unless it was requested since. Requests wait until [`Self::end_unload`].

@@ -20,17 +20,23 @@ use crate::Maintenance;
 /// A segment stays for this long after a request, however full the memory is.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 const UNLOADS_AT_ONCE: usize = 32;
+/// While clients hold every segment, the pause between passes doubles this often.
+const DOUBLINGS_MAX: u32 = 3;
 const CHARGE_EVERY: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
 pub(super) async fn run(maintenance: Arc<Maintenance>) {
     let (context, metrics) = (&*maintenance.core, &maintenance.metrics);
     let (memory, unused_for) = (context.ownership.memory(), context.config.unload_after);
+    let mut doublings: u32 = 0;
     loop {
         let is_full = timeout(unused_for / 4, memory.high()).await.is_ok();
         let is_unused = |one: &Candidate| !one.is_active && one.used_at.elapsed() >= unused_for;
         let (unused, mut idle): (Vec<_>, Vec<_>) =
             candidates(context).await.into_iter().partition(is_unused);
+        // A segment that is idle, but not yet for long enough, gives the next pass something to free.
+        let is_fruitless = is_full && unused.is_empty() && idle.is_empty();
+        doublings = if is_fruitless { DOUBLINGS_MAX.min(doublings + 1) } else { 0 };
         let unload_unused = |one: Candidate| async move {
             unload(context, one.id, one.used_at).await;
         };
@@ -47,7 +53,7 @@ pub(super) async fn run(maintenance: Arc<Maintenance>) {
         };
         let order = eviction_order(idle, &memory.by_tenant(), memory.kept_bytes());
         stream::iter(order).for_each_concurrent(UNLOADS_AT_ONCE, evict).await;
-        sleep(pause_after_pass(context.ownership.segment_count())).await;
+        sleep(pause_after_pass(context.ownership.segment_count()) * (1_u32 << doublings)).await;
     }
 }
 
