@@ -8,7 +8,10 @@ use std::{
 
 use geminga_proto::{key_hash::key_hash, storage::v1::AmqpExchange};
 
-use crate::table::{FieldValue, Table};
+use crate::{
+    headers::{HeaderIndex, has_headers},
+    table::Table,
+};
 
 pub(crate) const ALTERNATE: &str = "alternate-exchange";
 /// The type that delays messages, and its argument with the type by which it routes them.
@@ -18,8 +21,6 @@ pub(crate) const DELAYED_TYPE: &str = "x-delayed-type";
 pub(crate) const DELAYED_ROUTING: &str = "x-delayed-routing";
 pub(crate) const WHEN_DUE: &str = "when-due";
 pub(crate) const ON_PUBLISH: &str = "on-publish";
-pub(crate) const MATCH: &str = "x-match";
-pub(crate) const MATCH_MODES: [&str; 4] = ["all", "any", "all-with-x", "any-with-x"];
 
 /// The fields of `exchange.declare`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,6 +121,8 @@ pub(crate) struct Exchange {
     /// The bindings by their routing keys, then by their ids. A topic exchange has each word of a key with a dot behind it, so
     /// that the keys with the same first words are neighbours, and the map serves as a trie.
     bindings: BTreeMap<String, BTreeMap<String, Outbound>>,
+    /// Empty unless it routes by headers.
+    by_header: HeaderIndex,
 }
 
 impl Exchange {
@@ -131,12 +134,13 @@ impl Exchange {
             own_routing: OnceLock::new(),
             stored,
             bindings: BTreeMap::new(),
+            by_header: HeaderIndex::default(),
         })
     }
 
     /// Takes over the bindings of its earlier state.
     pub(crate) fn inherit(&mut self, before: Self) {
-        self.bindings = before.bindings;
+        (self.bindings, self.by_header) = (before.bindings, before.by_header);
     }
 
     /// The default exchange and `amq.*` are not stored, and have no id.
@@ -163,12 +167,18 @@ impl Exchange {
 
     pub(crate) fn add(&mut self, id: &str, outbound: Outbound) {
         self.own_routing.take();
+        if self.kind == Kind::Headers {
+            self.by_header.add(id, &outbound.binding.arguments);
+        }
         let key = self.index_key(&outbound.binding);
         self.bindings.entry(key).or_default().insert(id.to_owned(), outbound);
     }
 
     pub(crate) fn remove(&mut self, id: &str, binding: &Binding) {
         self.own_routing.take();
+        if self.kind == Kind::Headers {
+            self.by_header.remove(id, &binding.arguments);
+        }
         let key = self.index_key(binding);
         let Some(of_key) = self.bindings.get_mut(&key) else { return };
         of_key.remove(id);
@@ -189,7 +199,9 @@ impl Exchange {
                 patterns.iter().flat_map(|pattern| under(pattern)).collect()
             }
             Kind::Headers => {
-                under("").filter(|one| has_headers(&one.binding.arguments, headers)).collect()
+                let ids = self.by_header.candidates(headers).into_iter();
+                let candidates = ids.filter_map(|id| self.bindings.get("")?.get(id));
+                candidates.filter(|one| has_headers(&one.binding.arguments, headers)).collect()
             }
             Kind::ModulusHash => {
                 let hash = key_hash(keys.first().copied().unwrap_or("").as_bytes()) as usize;
@@ -227,17 +239,4 @@ impl Exchange {
         }
         found
     }
-}
-
-/// Whether a message has the headers that a binding asks for. A field without a value asks only that the header is present.
-fn has_headers(wanted: &Table, headers: Option<&Table>) -> bool {
-    let mode = wanted.get(MATCH).and_then(FieldValue::as_str).unwrap_or("all");
-    let counts =
-        |name: &str| name != MATCH && (mode.ends_with("-with-x") || !name.starts_with("x-"));
-    let mut fields = wanted.0.iter().filter(|(name, _)| counts(name));
-    let is_there = |(name, value): &(String, FieldValue)| {
-        let found = headers.and_then(|headers| headers.get(name));
-        found.is_some_and(|found| *value == FieldValue::Void || found.widened() == *value)
-    };
-    if mode.starts_with("any") { fields.any(is_there) } else { fields.all(is_there) }
 }

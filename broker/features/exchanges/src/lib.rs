@@ -20,6 +20,8 @@ mod metrics;
 mod pending;
 mod table;
 
+mod headers;
+
 mod delay;
 mod exchange;
 mod json;

@@ -13,8 +13,9 @@ use crate::{
     errors::{Named, forbidden},
     exchange::{
         ALTERNATE, Binding, DELAYED, DELAYED_ROUTING, DELAYED_TYPE, Exchange, ExchangeDeclaration,
-        Kind, MATCH, MATCH_MODES, ON_PUBLISH, WHEN_DUE, alternate_in,
+        Kind, ON_PUBLISH, WHEN_DUE, alternate_in,
     },
+    headers::{MATCH, MATCH_MODES},
     names::{RESERVED, check_short, hash},
     policy::key_of,
     table::{FieldValue, Table},

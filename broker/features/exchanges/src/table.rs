@@ -196,7 +196,7 @@ impl FieldValue {
         })
     }
 
-    fn append(&self, to: &mut Vec<u8>) {
+    pub(crate) fn append(&self, to: &mut Vec<u8>) {
         let mut put = |code: u8, bytes: &[u8]| {
             to.push(code);
             to.extend_from_slice(bytes);
