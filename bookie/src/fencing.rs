@@ -9,7 +9,9 @@
 //! ```
 //! A pending entry is neither stored nor absent: a read of it waits until its group is synced.
 
+mod file_rows;
 mod losses;
+mod pending;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +21,8 @@ use std::{
 
 use geminga_proto::ids::{EntryId, LedgerId, generation_base_64};
 
+pub use self::file_rows::FileRows;
+use self::pending::{Pending, PendingQueue, SpareQueues};
 use crate::{
     journal::format::Bound,
     ledger_set::LedgerSet,
@@ -50,22 +54,21 @@ impl Validity {
     }
 }
 
-/// Rows that are not on disk yet.
+/// Rows of any files.
 pub type MemoryTable = BTreeMap<(LedgerId, EntryId), Row>;
 
 /// The known state of all ledgers in one directory.
 #[derive(Debug, Default)]
 pub struct Ledgers {
     ledgers: BTreeMap<LedgerId, Ledger>,
-    /// One map for all ledgers, since an emptied map keeps a node.
-    pending: BTreeMap<(LedgerId, EntryId), Pending>,
+    spare_queues: SpareQueues,
     tombstones: LedgerSet,
     moved_away: LedgerSet,
     limbo: Option<Bound>,
     /// The results of point reads while there is a limbo bound: true if the ledger was created above it (D8).
     judged: BTreeMap<LedgerId, bool>,
     /// Rows that are in no checkpoint yet, by the file that holds the entries.
-    tables: BTreeMap<u64, MemoryTable>,
+    tables: BTreeMap<u64, FileRows>,
     /// Rows that a checkpoint is writing, oldest file first.
     frozen: FrozenRows,
     /// Rows whose stored bytes failed their check, or could not be read. A repeated add replaces them; until then LIST omits the
@@ -86,11 +89,12 @@ pub struct Ledgers {
 }
 
 /// Rows by file.
-pub type FrozenRows = Vec<(u64, Arc<MemoryTable>)>;
+pub type FrozenRows = Vec<(u64, Arc<FileRows>)>;
 
 #[derive(Debug, Default)]
 struct Ledger {
     fence: Fence,
+    pending: PendingQueue,
     /// The first record since a ledger that had moved away came back.
     valid_from: Option<Place>,
     /// Whether the ledger is about to be dropped because it moved away (G1). Kept in memory only.
@@ -114,12 +118,6 @@ enum Fence {
     /// The fence is accepted but not synced: plain adds are refused, but the fence is not confirmed yet.
     Accepted,
     Synced,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Pending {
-    digest: u32,
-    ticket: u64,
 }
 
 /// The parts of an add that its verdict depends on.
@@ -293,13 +291,14 @@ impl Ledgers {
             self.unconfirmed.insert(add.ledger);
         }
         ledger.lac = ledger.lac.max(add.lac);
-        self.pending.insert((add.ledger, add.entry), Pending { digest: add.digest, ticket });
+        let pending = Pending { entry: add.entry, digest: add.digest, ticket };
+        ledger.pending.insert(pending, &mut self.spare_queues);
         AddVerdict::Accept
     }
 
     fn held_already(&self, add: AddFacts, known: Option<Known>) -> Option<AddVerdict> {
         let ledger = self.ledgers.get(&add.ledger)?;
-        if let Some(pending) = self.pending.get(&(add.ledger, add.entry)) {
+        if let Some(pending) = ledger.pending.first_in(add.entry, add.entry) {
             let same = pending.digest == add.digest;
             return Some(if same { AddVerdict::Wait } else { AddVerdict::Refused });
         }
@@ -332,8 +331,9 @@ impl Ledgers {
 
     /// Withdraws the add with this ticket, which was not journaled (deadline, no space). It counts as never accepted.
     pub fn withdraw(&mut self, ledger: LedgerId, entry: EntryId, ticket: u64) {
-        if self.pending.get(&(ledger, entry)).is_some_and(|pending| pending.ticket == ticket) {
-            self.pending.remove(&(ledger, entry));
+        let Some(state) = self.ledgers.get_mut(&ledger) else { return };
+        if state.pending.first_in(entry, entry).is_some_and(|pending| pending.ticket == ticket) {
+            state.pending.remove(entry, &mut self.spare_queues);
         }
     }
 
@@ -344,7 +344,7 @@ impl Ledgers {
         }
         let moved_away = self.moved_away.contains(ledger);
         let state = self.ledgers.entry(ledger).or_default();
-        self.pending.remove(&(ledger, entry));
+        state.pending.remove(entry, &mut self.spare_queues);
         state.fresh_bytes += u64::from(row.length);
         if moved_away {
             state.valid_from.get_or_insert((row.file, row.position));
@@ -491,7 +491,7 @@ impl Ledgers {
     /// Whether an entry of the range is accepted and not synced.
     #[must_use]
     pub fn has_pending(&self, ledger: LedgerId, first: EntryId, last: EntryId) -> bool {
-        first <= last && self.pending.range((ledger, first)..=(ledger, last)).next().is_some()
+        self.ledgers.get(&ledger).is_some_and(|state| state.pending.first_in(first, last).is_some())
     }
 
     fn has_any_pending(&self, ledger: LedgerId) -> bool {
@@ -502,9 +502,9 @@ impl Ledgers {
     #[must_use]
     pub fn row(&self, ledger: LedgerId, entry: EntryId) -> Option<Row> {
         let key = (ledger, entry);
-        let newer = self.tables.values().rev().find_map(|table| table.get(&key));
-        let row = newer.or_else(|| self.frozen.iter().rev().find_map(|(_, table)| table.get(&key)));
-        row.copied().filter(|row| self.validity(ledger).admits(row))
+        let newer = self.tables.values().rev().find_map(|table| table.get(key));
+        let row = newer.or_else(|| self.frozen.iter().rev().find_map(|(_, table)| table.get(key)));
+        row.filter(|row| self.validity(ledger).admits(row))
     }
 
     /// The rows in memory of a range, ascending.
@@ -515,8 +515,9 @@ impl Ledgers {
             return rows;
         }
         for table in self.frozen.iter().map(|(_, table)| &**table).chain(self.tables.values()) {
-            let range = table.range((ledger, first)..=(ledger, last));
-            rows.extend(range.map(|(key, row)| (key.1, *row)));
+            let range =
+                table.rows_from((ledger, first)).take_while(|(key, _)| *key <= (ledger, last));
+            rows.extend(range.map(|(key, row)| (key.1, row)));
         }
         let validity = self.validity(ledger);
         rows.retain(|_, row| validity.admits(row)); // some rows may belong to a deleted copy
@@ -565,7 +566,7 @@ impl Ledgers {
 
     /// Marks these ledgers, and all whose entries were replayed, as unconfirmed after a start (G6).
     pub fn unconfirm(&mut self, saved: Vec<LedgerId>) {
-        let replayed = self.tables.values().flat_map(|rows| rows.keys().map(|(ledger, _)| *ledger));
+        let replayed = self.tables.values().flat_map(|rows| rows.rows().map(|(key, _)| key.0));
         self.unconfirmed.extend(replayed.chain(saved));
     }
 
@@ -610,16 +611,12 @@ impl Ledgers {
     fn forget(&mut self, ledger: LedgerId) {
         self.drops += 1;
         self.ledgers.remove(&ledger);
-        if self.has_any_pending(ledger) {
-            self.pending.retain(|(of, _), _| *of != ledger);
-        }
         self.judged.remove(&ledger);
-        for table in self.tables.values_mut().chain([&mut self.damaged]) {
-            let range = (ledger, EntryId(0))..=(ledger, EntryId(u64::MAX));
-            let keys: Vec<_> = table.range(range).map(|(key, _)| *key).collect();
-            for key in keys {
-                table.remove(&key);
-            }
+        for table in self.tables.values_mut() {
+            table.remove_ledger(ledger);
+        }
+        for entry in self.damaged(ledger, EntryId(0), EntryId(u64::MAX)).into_keys() {
+            self.damaged.remove(&(ledger, entry));
         }
     }
 
@@ -638,21 +635,21 @@ impl Ledgers {
     /// Rows in memory.
     #[must_use]
     pub fn memory_rows(&self) -> usize {
-        let frozen = self.frozen.iter().map(|(_, table)| table.len());
-        self.tables.values().map(BTreeMap::len).chain(frozen).sum()
+        let frozen = self.frozen.iter().map(|(_, table)| table.count());
+        self.tables.values().map(FileRows::count).chain(frozen).sum()
     }
 
     /// Rows of this file that are only in memory.
     #[must_use]
     pub fn rows_in(&self, file: u64) -> usize {
         let frozen = self.frozen.iter().filter(|(known, _)| *known == file);
-        let frozen: usize = frozen.map(|(_, table)| table.len()).sum();
-        self.tables.get(&file).map_or(0, BTreeMap::len) + frozen
+        let frozen: usize = frozen.map(|(_, table)| table.count()).sum();
+        self.tables.get(&file).map_or(0, FileRows::count) + frozen
     }
 
     /// The rows of a file that no checkpoint has taken yet.
     #[must_use]
-    pub fn table(&self, file: u64) -> Option<&MemoryTable> {
+    pub fn table(&self, file: u64) -> Option<&FileRows> {
         self.tables.get(&file)
     }
 
@@ -685,7 +682,7 @@ impl Ledgers {
         for (file, frozen) in std::mem::take(&mut self.frozen) {
             let mut table = Arc::try_unwrap(frozen).unwrap_or_else(|shared| (*shared).clone());
             let newer = self.tables.entry(file).or_default();
-            table.append(newer);
+            newer.rows().for_each(|(key, row)| table.insert(key, row));
             *newer = table;
         }
         self.version += 1;

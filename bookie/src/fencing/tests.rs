@@ -94,7 +94,7 @@ proptest! {
                 },
                 Step::Freeze => if frozen.is_none() {
                     let rows = ledgers.freeze(u64::MAX);
-                    frozen = Some(rows.iter().flat_map(|(_, rows)| rows.keys().map(|key| key.1.0)).collect());
+                    frozen = Some(rows.iter().flat_map(|(_, rows)| rows.rows().map(|(key, _)| key.1.0)).collect());
                 },
                 Step::Thaw(done) => if let Some(rows) = frozen.take() {
                     if done {
@@ -234,4 +234,22 @@ fn damage_found_in_a_copy_says_nothing_of_the_copy_that_replaced_it() {
     ledgers.note_damaged(LEDGER, EntryId(0), old); // a read that began before
     assert_eq!(add(2, 8, &mut ledgers), AddVerdict::Inspect(new), "T44");
     assert_eq!(add(3, 7, &mut ledgers), AddVerdict::Held);
+}
+
+#[test]
+fn entries_of_a_hundred_ledgers_are_accepted_and_stored_almost_without_allocations() {
+    let (mut ledgers, entries) = (Ledgers::default(), 1_024);
+    let counted = allocation_counter::measure(|| {
+        for entry in 0..entries {
+            for ledger in (1..=100).map(LedgerId) {
+                let add = AddFacts { ledger, ..facts(entry, 7, false) };
+                let verdict = ledgers.accept_add(add, entry, DiskLevel::Writable, None);
+                assert_eq!(verdict, AddVerdict::Accept);
+            }
+            for ledger in (1..=100).map(LedgerId) {
+                ledgers.on_synced(ledger, EntryId(entry), None, row(7));
+            }
+        }
+    });
+    assert!(counted.count_total <= 100 * entries / 20, "{}", counted.count_total);
 }

@@ -24,7 +24,7 @@ use super::{
     table_io::{small_tables, write_counting, write_entry_rows, write_extents},
 };
 use crate::{
-    fencing::{DiskLevel, FrozenRows, MemoryTable},
+    fencing::{DiskLevel, FileRows, FrozenRows},
     journal::format::Kind,
     state::{BookieState, Core, ExtentTables, Indexes, Kept, Move},
     storage_files::{
@@ -230,8 +230,8 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
     unconfirmed::save(shared)?;
     let (mut stored, mut live) = (BTreeMap::new(), BTreeMap::new());
     for (file, rows) in &rows {
-        for ((ledger, _), row) in &**rows {
-            *stored.entry(*ledger).or_default() += u64::from(row.length);
+        for ((ledger, _), row) in rows.rows() {
+            *stored.entry(ledger).or_default() += u64::from(row.length);
             *live.entry(*file).or_default() += u64::from(row.length);
         }
     }
@@ -245,7 +245,7 @@ fn write(shared: &BookieState, draft: Draft) -> io::Result<Written> {
         for (file, rows) in &rows {
             if write_rows(shared, *file, rows, &mut found)? {
                 let mut spans = Interleaving::new(shared.config.short_bytes);
-                rows.iter().for_each(|(key, row)| spans.add(key.0, row));
+                rows.rows().for_each(|(key, row)| spans.add(key.0, &row));
                 with_rows.insert(*file, spans.is_interleaved());
             }
         }
@@ -353,17 +353,17 @@ fn collect(
 pub(crate) fn write_rows(
     shared: &BookieState,
     file: u64,
-    rows: &MemoryTable,
+    rows: &FileRows,
     extents: &mut Extents,
 ) -> io::Result<bool> {
-    let mut counting = Vec::with_capacity(rows.len());
+    let mut counting = Vec::with_capacity(rows.count());
     let mut ledger = None;
-    for (key, row) in rows {
+    for (key, row) in rows.rows() {
         if ledger.is_none_or(|(known, _)| known != key.0) {
             ledger = Some((key.0, shared.core().ledgers.validity(key.0)));
         }
-        if ledger.is_some_and(|(_, validity)| validity.admits(row)) {
-            counting.push(EntryRow::new(*key, row));
+        if ledger.is_some_and(|(_, validity)| validity.admits(&row)) {
+            counting.push(EntryRow::new(key, &row));
         }
     }
     if counting.is_empty() {

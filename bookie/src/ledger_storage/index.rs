@@ -24,7 +24,7 @@ pub(crate) fn write(
     rows: &FrozenRows,
     old: &Indexes,
 ) -> io::Result<Indexes> {
-    let count: usize = rows.iter().map(|(_, table)| table.len()).sum();
+    let count: usize = rows.iter().map(|(_, table)| table.count()).sum();
     if count == 0 {
         return Ok(Arc::clone(old));
     }
@@ -63,9 +63,8 @@ fn write_merged(
         let mut writer = TableWriter::new(vec![Arc::clone(&file)]);
         let mut sources: Vec<Source<'_, IndexRow>> = Vec::new();
         for (_, table) in rows.iter().rev() {
-            let row =
-                |(&(ledger, entry), &row): (&RowKey, &Row)| Ok(IndexRow { ledger, entry, row });
-            sources.push(Box::new(table.iter().map(row)));
+            let row = |((ledger, entry), row): (RowKey, Row)| Ok(IndexRow { ledger, entry, row });
+            sources.push(Box::new(table.rows().map(row)));
         }
         for index in old {
             sources.push(Box::new(index.iter()));

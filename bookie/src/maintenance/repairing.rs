@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     auto_recovery::{assigned_ledgers, list_ledgers},
-    fencing::{DiskLevel, Row},
+    fencing::{DiskLevel, FileRows, Row},
     findings::FileCheck,
     ledger_storage::checkpointer,
     state::BookieState,
@@ -137,9 +137,9 @@ async fn check_file(
 fn rows_in(shared: &BookieState, file: u64) -> io::Result<Vec<(RowKey, Row)>> {
     let (is_open, has_stored_rows, mut rows) = {
         let core = shared.core();
-        let in_memory = core.ledgers.table(file).into_iter().flatten();
+        let in_memory = core.ledgers.table(file).into_iter().flat_map(FileRows::rows);
         let damaged = core.ledgers.all_damaged().iter().filter(|(_, row)| row.file == file);
-        let rows: Vec<_> = in_memory.chain(damaged).map(|(key, row)| (*key, *row)).collect();
+        let rows: Vec<_> = in_memory.chain(damaged.map(|(key, row)| (*key, *row))).collect();
         let (is_open, is_kept) = (file == core.last.file, is_kept(&core, file));
         (is_open, is_kept && (!is_open || core.files[&file].has_rows), rows)
     };

@@ -48,9 +48,10 @@ fn spans_of(shared: &BookieState, file: u64) -> Interleaving {
     while let Some(from) = next {
         let core = shared.core();
         let Some(table) = core.ledgers.table(file) else { break };
-        let mut rows = table.range(from..);
-        rows.by_ref().take(PER_LOCK).for_each(|(key, row)| spans.add(key.0, row));
-        next = rows.next().map(|(key, _)| *key);
+        let mut rows = table.rows_from(from);
+        rows.by_ref().take(PER_LOCK).for_each(|(key, row)| spans.add(key.0, &row));
+        next = rows.next().map(|(key, _)| key);
+        drop(rows);
         parking_lot::MutexGuard::unlock_fair(core);
     }
     spans
