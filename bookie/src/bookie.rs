@@ -26,8 +26,8 @@ use crate::{
 
 /// Threads that read entries.
 pub const READ_THREADS: usize = 4;
-/// Threads for checkpoints and for moving entries, so that neither waits for the other.
-pub const MAINTENANCE_THREADS: usize = 2;
+/// Threads for a checkpoint, for writing a run, and for encoding its next group, so that none waits for another.
+pub const MAINTENANCE_THREADS: usize = 3;
 
 /// A running bookie; clones are handles to the same one. It implements
 /// [`BookieRpc`](geminga_ledger::bookie_rpc::BookieRpc). Dropping handles does not stop it.

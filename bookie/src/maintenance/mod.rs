@@ -5,6 +5,7 @@
 //! choose.rs   chooses the files to move (pure)
 //! sealing.rs  ends an interleaved journal file that is not full in time
 //! moving.rs   entries of interleaved or mostly dead files -> runs, sorted by ledger
+//! filling.rs  writes one run
 //! merging.rs  tables of extents -> fewer, without the rows of files that are gone
 //! former.rs   removes the files of an earlier incarnation of the directory
 //! checking.rs verifies checksums
@@ -15,6 +16,7 @@
 
 mod checking;
 mod choose;
+mod filling;
 mod former;
 mod merging;
 mod moving;
@@ -163,7 +165,7 @@ async fn move_once(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result
     Ok(true)
 }
 
-/// The I/O rate of maintenance. A move reads, writes and verifies each byte, and sorting has to be faster than interleaved entries arrive.
+/// The I/O rate of maintenance. A move may read and write each byte, and sorting has to be faster than interleaved entries arrive.
 fn bytes_per_second(shared: &BookieState) -> u64 {
     let since_ms = shared.clock.now().0.saturating_sub(RECENT_SECONDS * 1_000);
     let core = shared.core();

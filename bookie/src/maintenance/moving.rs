@@ -2,7 +2,7 @@
 //! after another.
 //!
 //! ```text
-//! files -> live rows -> entries, each checked -> sorted -> runs with their rows -> a checkpoint names them -> files released
+//! files -> live rows -> entries -> sorted -> runs with their rows -> a checkpoint names them -> files released
 //! ```
 //! The old files are kept until two checkpoints refer to the runs (D5(b)).
 
@@ -13,36 +13,30 @@ use std::{
 };
 
 use geminga_proto::ids::{EntryId, LedgerId};
-use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
+use geminga_runtime::disk::is_refusal;
 
 use super::{
     choose::Aim,
+    filling::fill,
     verifying::{Moving, Read, read_all},
 };
 use crate::{
-    crash_points::CrashPoint,
     damage::{self, Damage},
     fencing::Row,
-    journal::format::{self, GroupBuilder, Kind, RECORD_HEADER_BYTES},
+    journal::format::Kind,
     ledger_storage::{
         checkpointer::{self, goes_on_later},
         look_up::{rows_of, scan_rows, unreadable},
-        table_io::write_entry_rows,
     },
     state::{BookieState, Move},
     storage_files::{
-        checkpoint::{FileInfo, unread},
+        checkpoint::FileInfo,
         files::Purpose,
         rows::{EntryRow, Extents},
         table::{RowKey, Table, TableRow},
     },
     throttle::Throttle,
 };
-
-/// Bytes of a group of a run: large ones waste little.
-const GROUP_BYTES: u64 = 1 << 20;
-/// A run is synced after this many groups, because one large sync would delay the journal's syncs.
-const SYNC_GROUPS: u64 = 8;
 
 /// Moves the live entries of these files, in parts that fit into memory. Returns the number of runs, or none if the disk has no
 /// space for them or for the checkpoint.
@@ -188,9 +182,15 @@ async fn read_part(
         }
         return Err(not_now());
     }
-    // Of two copies the one in the newer file stays.
-    entries[known..].sort_unstable_by(|a, b| a.key.cmp(&b.key).then(b.file.cmp(&a.file)));
-    entries.dedup_by_key(|entry| entry.key);
+    let mut all = std::mem::take(entries);
+    // On a thread of the runtime, this would delay the adds.
+    let sort = move |_: &BookieState| -> io::Result<Vec<Moving>> {
+        // Of two copies the one in the newer file stays.
+        all[known..].sort_unstable_by(|a, b| a.key.cmp(&b.key).then(b.file.cmp(&a.file)));
+        all.dedup_by_key(|entry| entry.key);
+        Ok(all)
+    };
+    *entries = shared.run(&shared.maintenance_io, sort).await?;
     // A replacement that moves too must have been read itself.
     let is_there = |key: &RowKey| entries.binary_search_by_key(key, |entry| entry.key).is_ok();
     if replaced.iter().any(|(key, file)| sources.contains(file) && !is_there(key)) {
@@ -312,23 +312,25 @@ async fn write(
     moved: &mut Move,
     throttle: &mut Throttle,
 ) -> io::Result<()> {
-    let (mut begun, mut extents, mut rest) = (Vec::new(), Extents::default(), &entries[..]);
-    let mut bytes: u64 = rest.iter().map(|entry| entry.bytes.len() as u64).sum();
+    let (mut begun, mut extents, mut done) = (Vec::new(), Extents::default(), 0);
+    let all = Arc::new(std::mem::take(entries));
+    let mut bytes: u64 = all.iter().map(|entry| entry.bytes.len() as u64).sum();
     let mut written = Ok(());
-    while !rest.is_empty() && (is_last || bytes > shared.config.journal_file_bytes) {
+    while done < all.len() && (is_last || bytes > shared.config.journal_file_bytes) {
         let taken =
             shared.run(&shared.maintenance_io, move |shared| shared.files.take(purpose)).await;
         written = match taken {
             Err(error) => Err(error),
             Ok((number, file)) => {
                 begun.push((number, FileInfo::default()));
-                match fill(shared, number, &file, &mut rest, throttle).await {
+                match fill(shared, (number, file), Arc::clone(&all), done, throttle).await {
                     Err(error) => Err(error),
                     Ok(rows) => {
                         rows.iter().for_each(|row| extents.add(number, row));
                         let now = shared.clock.now().0;
                         let live = rows.iter().map(|row| u64::from(row.length)).sum();
                         bytes -= live;
+                        done += rows.len();
                         let info =
                             FileInfo { sealed_ms: now, checked_ms: now, live, ..like.clone() };
                         if let Some(last) = begun.last_mut() {
@@ -343,14 +345,14 @@ async fn write(
             break;
         }
     }
+    *entries = Arc::unwrap_or_clone(all);
     if let Err(error) = written {
-        if is_refusal(&error) {
+        if goes_on_later(&error) {
             discard(shared, begun).await?;
         }
         return Err(error);
     }
-    let count = entries.len() - rest.len();
-    entries.drain(..count);
+    entries.drain(..done);
     moved.runs.extend(begun);
     moved.extents.extend(extents.0);
     Ok(())
@@ -362,109 +364,4 @@ async fn discard(shared: &Arc<BookieState>, runs: Vec<(u64, FileInfo)>) -> io::R
         shared.run(&shared.maintenance_io, move |shared| shared.files.discard(number)).await?;
     }
     Ok(())
-}
-
-/// Fills one run from the front of `rest`, and reads it back. Returns its rows.
-async fn fill(
-    shared: &Arc<BookieState>,
-    number: u64,
-    file: &Arc<dyn DiskFile>,
-    rest: &mut &[Moving],
-    throttle: &mut Throttle,
-) -> io::Result<Vec<EntryRow>> {
-    let file_bytes = shared.config.journal_file_bytes;
-    let (mut rows, mut position, mut groups) = (Vec::new(), 0u64, 0u64);
-    let mut lengths: Vec<usize> = Vec::new();
-    let mut buffer = BlockBuffer::default();
-    while rows.len() < shared.config.file_rows_max {
-        let mut group = GroupBuilder::new(std::mem::take(&mut buffer));
-        while let Some((next, behind)) = rest.split_first() {
-            let with_next = (group.len() + RECORD_HEADER_BYTES + next.bytes.len()) as u64;
-            let fits = position + with_next <= file_bytes && with_next <= GROUP_BYTES;
-            let alone = group.is_empty() && (position == 0 || position + with_next <= file_bytes);
-            if !fits && !alone {
-                break;
-            }
-            let place = position + u64::from(group.add_encoded(&next.bytes));
-            rows.push(EntryRow {
-                ledger: next.key.0,
-                entry: next.key.1,
-                position: place as u32,
-                length: next.bytes.len() as u32,
-                digest: next.digest,
-            });
-            *rest = behind;
-        }
-        if group.is_empty() {
-            break;
-        }
-        groups += 1;
-        let bytes = group.finish_in_run(&shared.identity.nonce, number, groups);
-        let (target, length) = (Arc::clone(file), bytes.len() as u64);
-        lengths.push(bytes.len());
-        let work = move |shared: &BookieState| {
-            shared.scheduler.write(&*target, &bytes, position)?;
-            shared.crash.pass(CrashPoint::RunWritten)?;
-            if groups.is_multiple_of(SYNC_GROUPS) {
-                target.sync()?;
-            }
-            Ok(bytes)
-        };
-        buffer = shared.run(&shared.maintenance_io, work).await?;
-        position += length;
-        throttle.spend(length).await;
-    }
-    let target = Arc::clone(file);
-    let finish = move |shared: &BookieState| {
-        target.sync()?;
-        write_entry_rows(shared, number, &rows)?;
-        target.evict().map_err(|_| unread("a run"))?;
-        Ok(rows)
-    };
-    let rows = shared.run(&shared.maintenance_io, finish).await?;
-    if verify_run(shared, number, file, lengths, buffer, throttle).await? != rows.len() {
-        return Err(unread("a run"));
-    }
-    shared.run(&shared.maintenance_io, |shared| shared.crash.pass(CrashPoint::RunSynced)).await?;
-    Ok(rows)
-}
-
-/// Reads a run's groups back, and returns the number of their records.
-async fn verify_run(
-    shared: &Arc<BookieState>,
-    number: u64,
-    file: &Arc<dyn DiskFile>,
-    lengths: Vec<usize>,
-    mut buffer: BlockBuffer,
-    throttle: &mut Throttle,
-) -> io::Result<usize> {
-    let (mut position, mut records) = (0u64, 0usize);
-    for length in lengths {
-        let source = Arc::clone(file);
-        let work = move |shared: &BookieState| {
-            buffer.resize(length);
-            let found = read_back(shared, number, &*source, position, &mut buffer);
-            Ok((buffer, records + found.ok_or_else(|| unread("a run"))?))
-        };
-        (buffer, records) = shared.run(&shared.maintenance_io, work).await?;
-        position += length as u64;
-        throttle.spend(length as u64).await;
-    }
-    Ok(records)
-}
-
-/// Counts the records in one group of a run, which is as long as the buffer. None if the group is not sound. Blocking.
-fn read_back(
-    shared: &BookieState,
-    number: u64,
-    file: &dyn DiskFile,
-    position: u64,
-    buffer: &mut [u8],
-) -> Option<usize> {
-    let mut read = || shared.scheduler.read(file, buffer, position);
-    let filled = read().or_else(|_| read()).ok()?; // a read may fail transiently
-    let group = &buffer[..filled];
-    let header = format::peek(Kind::Run, group, &shared.identity.nonce, number)
-        .filter(|header| format::crc_fits(group, header))?;
-    Some(format::records(group, &header).ok()??.len())
 }

@@ -24,7 +24,7 @@ use crate::{
 const JOB_BYTES: u64 = 4 << 20;
 
 /// An entry on its way to a run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Moving {
     pub(super) key: RowKey,
     /// The file that it was read from.
@@ -114,15 +114,17 @@ fn read(shared: &BookieState, rows: &[(RowKey, Row)]) -> io::Result<Read> {
 /// The bytes that were read, if they are this entry. A refusal stays an error, because it says nothing about the bytes.
 fn check(key: RowKey, row: Row, read: io::Result<Bytes>) -> io::Result<Result<Bytes, Failed>> {
     match read {
-        Ok(bytes) => {
-            let entry = Entry::decode(bytes.clone());
-            let fits =
-                entry.is_ok_and(|e| (e.ledger, e.id, e.digest) == (key.0, key.1, row.digest));
-            Ok(if fits { Ok(bytes) } else { Err(Failed { row, error: None }) })
-        }
+        Ok(bytes) if is_entry(key, row.digest, &bytes) => Ok(Ok(bytes)),
+        Ok(_) => Ok(Err(Failed { row, error: None })),
         Err(error) if is_refusal(&error) => Err(error),
         Err(error) => Ok(Err(Failed { row, error: Some(error) })),
     }
+}
+
+/// Whether the bytes are this entry, and match its digest.
+pub(super) fn is_entry(key: RowKey, digest: u32, bytes: &Bytes) -> bool {
+    let entry = Entry::decode(bytes.clone());
+    entry.is_ok_and(|entry| ((entry.ledger, entry.id), entry.digest) == (key, digest))
 }
 
 /// Takes back the record of damage for a row that is sound. False if a move has given the row up: the record is then all that
