@@ -225,3 +225,17 @@ async fn a_bookie_that_is_read_only_for_lack_of_space_frees_itself() {
     fill(&bookie, 2, 0..50).await;
     check(&bookie, 1, 0..next - 1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_disk_checks_each_new_run_once_long_before_the_other_files() {
+    let world = world(6);
+    let bookie = world.started().await;
+    fill(&bookie, 1, 0..60).await;
+    bookie.checkpoint().await.expect("capacity");
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert!(!world.names("run-").is_empty());
+    assert_eq!(world.metrics.checked_bytes.get(), 0);
+    tokio::time::sleep(Duration::from_secs(3_600)).await;
+    let stored: u64 = (0..60).map(|id| entry(1, id).encoded_len() as u64).sum();
+    assert_eq!(world.metrics.checked_bytes.get(), stored);
+}
