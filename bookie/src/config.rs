@@ -38,7 +38,7 @@ pub struct BookieConfig {
     /// The size of the pool that entries are read into. They stay there until their reader drops them. Reads beyond it use new
     /// memory.
     pub read_buffer_bytes: usize,
-    /// Bytes of the newest short groups that stay in memory, for brokers that follow a segment from another zone.
+    /// Bytes of groups that stay in memory, for their sort and for brokers that follow a segment from another zone.
     pub write_cache_bytes: usize,
     /// The longest interval between checkpoints while there are changes (D5).
     pub checkpoint_interval: Duration,
@@ -48,7 +48,8 @@ pub struct BookieConfig {
     pub file_rows_max: usize,
     /// The interval at which the bookie looks for files that need maintenance.
     pub maintenance_interval: Duration,
-    /// An interleaved journal file moves to runs, sorted by ledger, when its first entries are this old.
+    /// An interleaved journal file moves to runs, sorted by ledger, when its first entries are this old. A sealed file in the
+    /// write cache moves at once.
     pub move_after: Duration,
     /// Bytes of entries that are moved at once, and kept in memory for it.
     pub move_bytes: u64,
@@ -91,6 +92,13 @@ pub struct BookieConfig {
     pub disk_lost_after: Duration,
     /// The number of disks that share this one's volume, including itself. It is above 1 after a disk was given up.
     pub disks_on_volume: u64,
+}
+
+impl BookieConfig {
+    /// Whether the write cache can hold a sealed journal file beside the open one.
+    pub(crate) fn sorts_from_memory(&self) -> bool {
+        self.write_cache_bytes as u64 >= 2 * self.journal_file_bytes
+    }
 }
 
 /// The journal file size when `bookies` bookies share a disk of `disk` bytes. Each bookie may waste a few files, so files are small

@@ -37,6 +37,7 @@ pub(crate) fn found(shared: &BookieState, damage: Damage<'_>) {
             reason,
             "stored entry is damaged"
         );
+        shared.uncache(row.file); // a repair may replace the entry, and a sort must not bring the old one back
     }
     let (mut core, now) = (shared.core(), Instant::now());
     match damage {

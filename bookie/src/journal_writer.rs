@@ -10,7 +10,7 @@
 use std::{io, sync::Arc, task::Waker};
 
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
-use geminga_runtime::disk::{BlockBuffer, DiskFile, is_refusal};
+use geminga_runtime::disk::{BLOCK_BYTES, BlockBuffer, DiskFile, is_refusal};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
@@ -28,6 +28,11 @@ use crate::{
         files::Purpose,
     },
 };
+
+/// Longer groups are worth a copy in the write cache only for their sort.
+const SHORT_GROUP_BYTES: u64 = 256 << 10;
+/// A file may need a sort while the blocks of its short entries are this fraction of it (as a divisor).
+const SHORT_ENTRIES_PART: u64 = 16;
 
 /// The file that groups are written to.
 #[derive(Debug)]
@@ -59,6 +64,8 @@ pub(crate) struct JournalWriter {
     /// an idle journal never waits.
     resumes_at: Option<Instant>,
     probe: ProbeFile,
+    /// The bytes of short entries in the current file, each in whole blocks.
+    short_bytes: u64,
 }
 
 /// One group's items with the places of their entries in it.
@@ -79,7 +86,18 @@ impl JournalWriter {
         let buffer = BlockBuffer::with_capacity(shared.config.group_bytes_max);
         let (batch, wakers) = (Vec::new(), Vec::new());
         let (owes_empty, resumes_at, probe) = (true, None, ProbeFile::default());
-        Self { shared, current, next, buffer, batch, wakers, owes_empty, resumes_at, probe }
+        Self {
+            shared,
+            current,
+            next,
+            buffer,
+            batch,
+            wakers,
+            owes_empty,
+            resumes_at,
+            probe,
+            short_bytes: 0,
+        }
     }
 
     /// Runs until cancelled or until a write or sync fails (D3).
@@ -321,7 +339,7 @@ impl JournalWriter {
                 && (current.position + bytes > limit || rows >= self.shared.config.file_rows_max)
         };
         if self.current.as_ref().is_none_or(is_full) {
-            self.current = None;
+            (self.current, self.short_bytes) = (None, 0);
             let (number, file) = self.shared.run_here(|shared| shared.files.take(purpose))?;
             let reserve = purpose == Purpose::Reserve;
             self.current =
@@ -357,14 +375,28 @@ impl JournalWriter {
         }
         self.shared.metrics.journal_sync_duration.observe(started.elapsed().as_secs_f64());
         self.shared.metrics.journal_group_bytes.observe(length as f64);
-        let cache_bytes = self.shared.config.write_cache_bytes;
-        let cached = self.shared.recent.lock().push((number, position), &self.buffer, cache_bytes);
-        self.shared.metrics.write_cache_bytes.set(cached as i64);
+        if self.is_worth_caching(position, length as u64)
+            && let Some(copy) = self.shared.copy_group(&self.buffer)
+        {
+            self.shared.cache((number, position), copy);
+        }
         disk_guard::note_written(&self.shared, length as u64);
         let mark = Mark { number: self.next, file: current.number, position };
         self.current = Some(Current { position: position + length as u64, ..current });
         self.next += 1;
         Ok(mark)
+    }
+
+    /// Counts the batch's short entries. Returns whether a follower or a sort is likely to read its group.
+    fn is_worth_caching(&mut self, position: u64, length: u64) -> bool {
+        let config = &self.shared.config;
+        let lengths = self.batch.iter().map(|(item, _)| item.bytes() as u64);
+        let short = lengths.filter(|bytes| *bytes < config.short_bytes);
+        self.short_bytes +=
+            short.map(|bytes| bytes.next_multiple_of(BLOCK_BYTES as u64)).sum::<u64>();
+        let may_be_sorted = SHORT_ENTRIES_PART * self.short_bytes >= position + length;
+        !self.batch.is_empty()
+            && (length <= SHORT_GROUP_BYTES || (may_be_sorted && config.sorts_from_memory()))
     }
 }
 

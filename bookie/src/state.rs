@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use geminga_ledger::{
     bookie_rpc::{AddAnswer, AddReply, Bookies, Unknown},
     ensemble::BookieHealth,
@@ -52,6 +53,7 @@ use crate::{
         rows::{Extent, IndexRow},
         table::Table,
     },
+    validity::Place,
 };
 
 /// The index files, newest first. Replaced whole.
@@ -236,6 +238,8 @@ pub(crate) struct BookieState {
     pub(crate) journal_wake: Notify,
     /// Wakes the checkpointer.
     pub(crate) checkpoint_wake: Notify,
+    /// Wakes maintenance, for a file that it can sort from memory.
+    pub(crate) sort_wake: Notify,
     /// Wakes the task that has damage repaired.
     pub(crate) damage_wake: Notify,
     /// Signals that a new ledger started on this bookie, so the metadata store has changed.
@@ -292,12 +296,13 @@ impl BookieState {
     ) -> Arc<Self> {
         Arc::new(Self {
             scheduler: Scheduler::new(parts.metrics.io_waits.clone()),
-            recent: Mutex::default(),
+            recent: Mutex::new(RecentGroups::new(parts.config.write_cache_bytes)),
             disk_health: Mutex::default(),
             is_read_only: AtomicBool::new(false),
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
+            sort_wake: Notify::new(),
             damage_wake: Notify::new(),
             store_wake: Notify::new(),
             lookups: Arc::new(Semaphore::new(parts.config.lookups_max)),
@@ -393,6 +398,29 @@ impl BookieState {
         } else {
             self.journal_wake.notify_one();
         }
+    }
+
+    /// A copy of a group in the write cache's memory, if that has space for it.
+    pub(crate) fn copy_group(&self, group: &[u8]) -> Option<Bytes> {
+        let mut copy = self.recent.lock().make_space(group.len())?;
+        copy.copy_from_slice(group);
+        Some(copy.freeze())
+    }
+
+    /// Puts the copy of a synced group into the write cache.
+    pub(crate) fn cache(&self, place: Place, copy: Bytes) {
+        let mut recent = self.recent.lock();
+        recent.push(place, copy);
+        self.metrics.write_cache_bytes.set(recent.bytes() as i64);
+    }
+
+    /// Frees a file's groups in the write cache.
+    pub(crate) fn uncache(&self, file: u64) {
+        let mut recent = self.recent.lock();
+        let groups = recent.remove(file);
+        self.metrics.write_cache_bytes.set(recent.bytes() as i64);
+        drop(recent);
+        drop(groups); // many: do not free them while the journal waits for the lock
     }
 
     /// Whether the disk completes no sync (D16).

@@ -42,7 +42,8 @@ pub(crate) enum Item {
 }
 
 impl Item {
-    fn bytes(&self) -> usize {
+    /// The bytes of its entry.
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Add { entry, .. } => entry.encoded_len(),
             _ => 0,

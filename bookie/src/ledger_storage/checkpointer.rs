@@ -386,7 +386,7 @@ fn install(shared: &BookieState, written: Written) {
     for moved in &moves {
         core.files.extend(moved.runs.iter().cloned());
     }
-    for (number, is_interleaved) in with_rows {
+    for (&number, &is_interleaved) in &with_rows {
         if let Some(info) = core.files.get_mut(&number) {
             (info.has_rows, info.joined) = (true, !is_interleaved);
             info.live = written.live.get(&number).copied().unwrap_or(0); // until they are counted
@@ -405,6 +405,13 @@ fn install(shared: &BookieState, written: Written) {
     let frozen = core.ledgers.thaw_into_index();
     drop(core);
     drop((frozen, checkpoint)); // many rows: do not free them while adds wait for the lock
+    for (number, is_interleaved) in with_rows {
+        if is_interleaved && shared.recent.lock().holds(number) {
+            shared.sort_wake.notify_one();
+        } else {
+            shared.uncache(number);
+        }
+    }
 }
 
 /// Whether neither kept checkpoint needs this file any more: it is dead, precedes both marks, and the older checkpoint records it

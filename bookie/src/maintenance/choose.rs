@@ -23,6 +23,8 @@ pub(super) struct File {
     pub(super) is_counted: bool,
     /// It is damaged or about to be deleted, so no sort takes it along.
     pub(super) stays: bool,
+    /// It can be sorted from the write cache, so it goes first, whatever its age.
+    pub(super) is_in_memory: bool,
 }
 
 /// The thresholds for moving a file.
@@ -90,7 +92,10 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
     let unsorted = journal.iter().filter(|file| file.is_short);
     let crowded = unsorted.clone().count() as u64 * limits.file_bytes > limits.journal_bytes;
     let is_old = |file: &&File| crowded || file.age >= limits.move_after;
-    let mut old: Vec<File> = unsorted.filter(is_old).copied().collect();
+    let mut old: Vec<File> = unsorted.clone().filter(|file| file.is_in_memory).copied().collect();
+    if old.is_empty() || !limits.may_sort {
+        old = unsorted.filter(is_old).copied().collect();
+    }
     if !limits.may_sort {
         let runs = runs.iter().filter(|_| limits.may_free);
         let mut all: Vec<File> = journal.iter().chain(runs).filter(is_old).copied().collect();
@@ -185,6 +190,7 @@ mod tests {
             is_short: kind == Kind::Journal,
             is_counted: true,
             stays: false,
+            is_in_memory: false,
         }
     }
 
@@ -197,6 +203,14 @@ mod tests {
         let contiguous = File { is_short: false, ..journal(1, 999, 90) };
         assert!(choose(vec![contiguous], 1, &LIMITS).is_empty());
         assert!(choose(vec![file(1, Kind::Run, 999, 90)], 1, &LIMITS).is_empty());
+    }
+
+    #[test]
+    fn files_in_memory_are_sorted_at_once_and_before_older_ones() {
+        let cached = File { is_in_memory: true, ..file(2, Kind::Journal, 0, 90) };
+        let files = vec![file(1, Kind::Journal, 600, 90), cached];
+        assert_eq!(choose(files, 1, &LIMITS), [2]);
+        assert!(choose(vec![cached], 1, &Limits { may_sort: false, ..LIMITS }).is_empty());
     }
 
     #[test]

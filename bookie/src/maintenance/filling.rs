@@ -7,7 +7,10 @@ use std::{io, sync::Arc};
 use futures::future::join3;
 use geminga_runtime::disk::{BlockBuffer, DiskFile};
 
-use super::verifying::{Moving, is_entry};
+use super::{
+    from_memory,
+    verifying::{Moving, is_entry},
+};
 use crate::{
     crash_points::CrashPoint,
     journal::format::{GROUP_HEADER_BYTES, GroupBuilder, RECORD_HEADER_BYTES},
@@ -55,7 +58,7 @@ pub(super) async fn fill(
     let (mut run, mut next) = encode(shared, empty, BlockBuffer::default()).await?;
     let mut spare = BlockBuffer::default();
     while let Some(group) = next {
-        let pause = throttle.spend(group.bytes.len() as u64);
+        let pause = from_memory::spend(shared, throttle, group.bytes.len() as u64);
         let writing = write(shared, Arc::clone(&file), group);
         let (written, encoded, ()) = join3(writing, encode(shared, run, spare), pause).await;
         spare = written?;
@@ -154,6 +157,7 @@ fn fitting(lengths: impl Iterator<Item = usize>, position: u64, file_bytes: u64)
 
 /// The error that ends a move. The next one reads the entry from its file.
 fn changed_in_memory(shared: &BookieState, entry: &Moving) -> io::Error {
+    shared.uncache(entry.file);
     tracing::error!(
         bookie_id = shared.config.id,
         ledger_id = entry.key.0.0,

@@ -2,13 +2,14 @@
 //! byte.
 //!
 //! ```text
-//! choose.rs   chooses the files to move (pure)
-//! sealing.rs  ends an interleaved journal file that is not full in time
-//! moving.rs   entries of interleaved or mostly dead files -> runs, sorted by ledger
-//! filling.rs  writes one run
-//! merging.rs  tables of extents -> fewer, without the rows of files that are gone
-//! former.rs   removes the files of an earlier incarnation of the directory
-//! checking.rs verifies checksums
+//! choose.rs      chooses the files to move (pure)
+//! sealing.rs     ends an interleaved journal file that is not full in time
+//! moving.rs      entries of interleaved or mostly dead files -> runs, sorted by ledger
+//! from_memory.rs spares a move the reads of files that are in the write cache
+//! filling.rs     writes one run
+//! merging.rs     tables of extents -> fewer, without the rows of files that are gone
+//! former.rs      removes the files of an earlier incarnation of the directory
+//! checking.rs    verifies checksums
 //! ```
 //! `verifying.rs` reads the entries for moves and checks, and `repairing.rs` is the task that has damage repaired.
 //!
@@ -18,6 +19,7 @@ mod checking;
 mod choose;
 mod filling;
 mod former;
+mod from_memory;
 mod merging;
 mod moving;
 pub(crate) mod repairing;
@@ -26,7 +28,7 @@ mod verifying;
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use self::choose::{Aim, Choice};
 use crate::{
@@ -91,7 +93,8 @@ impl Memory {
 pub(crate) async fn run(shared: Arc<BookieState>) -> io::Result<()> {
     let cancelled = shared.tasks.token();
     let mut memory = Memory::new(&shared);
-    while cancelled.run_until_cancelled(sleep(shared.config.maintenance_interval)).await.is_some() {
+    let pause = || timeout(shared.config.maintenance_interval, shared.sort_wake.notified());
+    while cancelled.run_until_cancelled(pause()).await.is_some() {
         turn(&shared, &mut memory).await?;
     }
     Ok(())
@@ -132,9 +135,14 @@ async fn work(shared: &Arc<BookieState>, memory: &mut Memory) -> io::Result<()> 
         former::remove_one(shared).await?;
         checking::check(shared, memory).await?;
         if !has_moved {
-            return Ok(());
+            break;
         }
     }
+    // The journal gets the sorted files back before it needs another, which would have to be zeroed.
+    if shared.config.sorts_from_memory() && std::mem::take(&mut memory.owes_checkpoint) {
+        checkpointer::run_once(shared).await?;
+    }
+    Ok(())
 }
 
 /// Returns false if no move is due, or if the disk has no space for it.
@@ -182,10 +190,16 @@ fn is_unsorted(info: &FileInfo) -> bool {
     info.kind == Kind::Journal && (!info.joined || !info.ledgers.runs().is_empty())
 }
 
+/// Whether most of the file is about to be deleted.
+fn goes_soon(info: &FileInfo) -> bool {
+    2 * info.leaving > info.live
+}
+
 /// Chooses the files to move, with their statistics. None while an earlier move waits for its checkpoint.
 fn choose_sources(shared: &BookieState, may_free: bool, halvings: u32) -> Choice {
     let now = shared.clock.now().0;
     let config = &shared.config;
+    let in_memory = from_memory::due_files(shared);
     let mut core = shared.core();
     for info in core.files.values_mut() {
         // A clock that was ahead must not hold up what is due.
@@ -219,7 +233,7 @@ fn choose_sources(shared: &BookieState, may_free: bool, halvings: u32) -> Choice
             since(info.begun_ms.unwrap_or(u64::MAX).min(info.sealed_ms))
         };
         // Data that is about to be deleted anyway is not rewritten.
-        let goes = 2 * info.leaving > info.live;
+        let goes = goes_soon(info);
         let age = if goes { Duration::ZERO } else { filled };
         // Rows that are in index files are not counted.
         let live = if info.has_rows { info.live } else { config.journal_file_bytes };
@@ -238,6 +252,7 @@ fn choose_sources(shared: &BookieState, may_free: bool, halvings: u32) -> Choice
             is_short,
             is_counted: info.has_rows,
             stays: goes || is_damaged,
+            is_in_memory: in_memory.contains(&number),
         });
     }
     shared.metrics.unsorted_bytes.set(unsorted_bytes as i64);

@@ -18,6 +18,7 @@ use geminga_runtime::disk::is_refusal;
 use super::{
     choose::Aim,
     filling::fill,
+    from_memory,
     verifying::{Moving, Read, read_all},
 };
 use crate::{
@@ -146,7 +147,7 @@ async fn read_part(
     (entries, lost): (&mut Vec<Moving>, &mut Vec<(RowKey, Row)>),
     throttle: &mut Throttle,
 ) -> io::Result<Option<RowKey>> {
-    let (mut files, mut next): (Vec<Vec<_>>, Option<RowKey>) = (Vec::new(), None);
+    let (mut files, mut next): (Vec<Vec<(RowKey, Row)>>, Option<RowKey>) = (Vec::new(), None);
     for &source in sources {
         let work = move |shared: &BookieState| rows_from(shared, source, from, bytes_max);
         let Some(found) = shared.run(&shared.maintenance_io, work).await? else { continue };
@@ -156,6 +157,16 @@ async fn read_part(
     let (known, mut replaced, mut is_new) = (entries.len(), Vec::new(), false);
     for mut rows in files {
         rows.retain(|(key, _)| next.is_none_or(|next| *key < next));
+        let file = rows.first().map(|(_, row)| row.file);
+        if let Some(file) = file.filter(|file| shared.recent.lock().holds(*file)) {
+            let work = move |shared: &BookieState| {
+                let cached = from_memory::take(shared, file, &mut rows);
+                io::Result::Ok((cached, rows))
+            };
+            let (cached, others) = shared.run(&shared.maintenance_io, work).await?;
+            entries.extend(cached);
+            rows = others;
+        }
         let mut unreadable = None;
         let take = |read: Read, _| {
             if read.is_unreadable {

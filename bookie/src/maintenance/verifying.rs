@@ -8,6 +8,7 @@ use geminga_ledger::entry::Entry;
 use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::is_refusal;
 
+use super::from_memory;
 use crate::{
     damage::{self, Damage},
     fencing::Row,
@@ -69,7 +70,7 @@ pub(super) async fn read_all(
         let bytes = part.iter().map(|(_, row)| u64::from(row.length)).sum();
         take(shared.run(&shared.maintenance_io, move |shared| read(shared, &part)).await?, bytes);
         if shared.files.has(first.file) {
-            throttle.spend(bytes).await;
+            from_memory::spend(shared, throttle, bytes).await;
         }
     }
     Ok(())

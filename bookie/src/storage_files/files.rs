@@ -121,6 +121,12 @@ impl State {
         self.open.iter().any(|(open, file)| *open == number && is_used(file))
     }
 
+    /// The oldest of the longest free files. Behind a file's end, the journal has to write zeroes first.
+    fn take_longest_free(&mut self) -> Option<(String, u64)> {
+        let name = self.free.iter().rev().max_by_key(|(_, length)| **length)?.0.clone();
+        self.free.remove_entry(&name)
+    }
+
     fn forget(&mut self, number: u64) -> Option<Kind> {
         self.open.retain(|(open, _)| *open != number);
         self.rows.retain(|(open, _)| *open != number);
@@ -351,7 +357,8 @@ impl Files {
             let old = match purpose {
                 // Overwriting blocks is fast, and the journal needs that speed more than a run does.
                 Purpose::Run if state.free.len() < self.free_max.load(Ordering::Relaxed) => None,
-                Purpose::Normal | Purpose::Run => state.free.pop_first(),
+                Purpose::Normal => state.take_longest_free(),
+                Purpose::Run => state.free.pop_first(),
                 Purpose::Reserve => state
                     .reserve
                     .pop_first()

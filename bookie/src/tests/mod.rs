@@ -32,6 +32,7 @@ mod repairs;
 mod restores;
 mod reuse;
 mod serving;
+mod sorting;
 mod stalled_disks;
 mod sync_rate;
 mod write_cache;

@@ -46,6 +46,12 @@ impl Buffers {
             None => Buffer(Memory::Heap(vec![0; length])),
         }
     }
+
+    /// A buffer in whole blocks of the pool, however short it is. None if the pool has no space for it.
+    #[must_use]
+    pub fn take_pooled(&self, length: usize) -> Option<Buffer> {
+        self.0.as_ref()?.lend(length).map(|lease| Buffer(Memory::Leased(lease)))
+    }
 }
 
 /// Memory from [`Buffers`].

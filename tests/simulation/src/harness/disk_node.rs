@@ -71,6 +71,7 @@ impl DiskNode {
             journal_file_bytes: [8 << 10, 32 << 10, 256 << 10][random.below(3) as usize],
             group_bytes_max: [512, 4 << 10, 1 << 20][random.below(3) as usize],
             read_buffer_bytes: [0, 64 << 10, 1 << 20][random.below(3) as usize],
+            write_cache_bytes: [0, 64 << 10, 1 << 20][random.below(3) as usize],
             checkpoint_interval: Duration::from_millis(200 + random.below(30_000)),
             checkpoint_rows_max: 1 + random.below(200) as usize,
             free_files_max: random.below(4) as usize,
