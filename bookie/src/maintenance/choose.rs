@@ -120,11 +120,12 @@ pub(super) fn choose(mut files: Vec<File>, others: u64, limits: &Limits) -> Choi
 }
 
 /// Adds the smallest runs while they fit into the last run that the sort writes anyway. Each is at most twice the size of all before
-/// it, so the number of small runs and the number of times that an entry moves are both logarithmic.
+/// it, so the number of small runs and the number of times that an entry moves are both logarithmic. A run of a quarter of a file stays,
+/// since taking it along would mean reading it.
 fn with_small_runs(mut files: Vec<File>, mut runs: Vec<File>, limits: &Limits) -> Vec<u64> {
     let mut bytes: u64 = files.iter().map(|file| file.live).sum();
     let bytes_max = bytes.next_multiple_of(limits.file_bytes * 15 / 16).min(limits.move_bytes);
-    runs.retain(|run| !run.stays && run.live < limits.file_bytes / 2);
+    runs.retain(|run| !run.stays && run.live < limits.file_bytes / 4);
     runs.sort_by_key(|run| (run.live, run.number));
     for run in runs {
         if run.live > 2 * bytes || bytes + run.live > bytes_max || files.len() >= FILES_MAX {
@@ -218,7 +219,9 @@ mod tests {
         let run = |number, live| file(number, Kind::Run, 0, live);
         let files = vec![run(1, 45), run(2, 12), run(3, 5), file(4, Kind::Journal, 60, 3)];
         assert_eq!(choose(files, 1, &LIMITS), [4, 3, 2]);
-        let files = vec![run(1, 30), file(2, Kind::Journal, 60, 80)];
+        let files = vec![run(1, 25), file(2, Kind::Journal, 60, 30)];
+        assert_eq!(choose(files, 1, &LIMITS), [2], "it is not small");
+        let files = vec![run(1, 20), file(2, Kind::Journal, 60, 80)];
         assert_eq!(choose(files, 1, &LIMITS), [2], "they would need two runs");
     }
 
