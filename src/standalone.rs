@@ -415,7 +415,7 @@ async fn start_bookie(
         let label = ("bookie".into(), number.to_string().into());
         BookieMetrics::register(registry.sub_registry_with_label(label))
     });
-    let sized = common.memory.bookie();
+    let sized = common.memory.standalone_bookie(count);
     Bookie::start(BookieParts {
         disk: Arc::new(disk),
         journal_io: Io::thread(&format!("journal-{number}")),

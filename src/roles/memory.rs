@@ -23,6 +23,9 @@ const LIMIT_MIN: u64 = 128 * MIB;
 const STANDALONE_DEFAULT: u64 = 256 * MIB;
 /// The default for a broker or bookie outside a container.
 const ROLE_DEFAULT: u64 = 2048 * MIB;
+/// The part of a bookie's limit that a disk needs for a write cache of four journal files.
+const SORTS_FROM_MEMORY_MIN: u64 = 1024 * MIB;
+const WRITE_CACHE_MIB_MAX: u64 = 2048;
 
 /// Parts are given in this fraction of the limit.
 const UNITS: u64 = 32;
@@ -200,7 +203,7 @@ impl Memory {
         }
     }
 
-    pub(crate) fn bookie(self) -> BookieConfig {
+    fn bookie(self) -> BookieConfig {
         BookieConfig {
             queue_bytes_max: self.share_usize(8, 32, 64),
             read_buffer_bytes: self.share_usize(4, 32, 4096),
@@ -213,9 +216,23 @@ impl Memory {
         }
     }
 
-    /// Only a cluster has brokers in other zones, which read from the write cache.
+    /// A disk with enough memory sorts from its write cache. A smaller cache only serves brokers in other zones.
     pub(crate) fn cluster_bookie(self) -> BookieConfig {
-        BookieConfig { write_cache_bytes: self.share_usize(32, 0, 4), ..self.bookie() }
+        let write_cache_bytes = if self.0 >= SORTS_FROM_MEMORY_MIN {
+            self.share_usize(4, 0, WRITE_CACHE_MIB_MAX)
+        } else {
+            self.share_usize(32, 0, 4)
+        };
+        BookieConfig { write_cache_bytes, ..self.bookie() }
+    }
+
+    /// A standalone's bookies share what a move leaves of an eighth of the limit, if each then has space for two files.
+    pub(crate) fn standalone_bookie(self, bookies: u32) -> BookieConfig {
+        let config = self.bookie();
+        let left = self.share(8, 0, WRITE_CACHE_MIB_MAX).saturating_sub(config.move_bytes);
+        let each = left / u64::from(bookies.max(1));
+        let bytes = if each >= 2 * config.journal_file_bytes { each } else { 0 };
+        BookieConfig { write_cache_bytes: usize::try_from(bytes).unwrap_or(0), ..config }
     }
 
     pub(crate) fn bookie_listener(self, cluster: &str) -> ServeConfig {
@@ -257,14 +274,14 @@ mod tests {
         "cache and read-ahead for catch-up reads | evicts",
         "a bookie's requests | they wait, or are answered as busy",
         "a bookie's read buffers | each connection runs a few reads at a time",
-        "a bookie's write cache, for each disk | evicts",
+        "a bookie's write cache, from which it sorts | evicts; those entries are sorted from the disk",
         "a bookie's maintenance | works in steps",
         "the rest: schemas, uploads, compaction, indexes, the program | not enforced as a whole",
     ];
 
     /// The budgets of a standalone, a broker and a bookie, in the order of [`PART_NAMES`], without the rest.
     fn budgets([standalone, broker, bookie]: [Memory; 3]) -> [Vec<u64>; 3] {
-        let with_broker = |memory: Memory, parts: Parts, maintenance: u64| {
+        let with_broker = |memory: Memory, parts: Parts, bookie: Option<BookieConfig>| {
             let mut config = BrokerConfig::new("broker", ([127, 0, 0, 1], 0).into());
             memory.size_as(parts, &mut config);
             let (limits, caches) = (config.limits, memory.ledgers_as(parts));
@@ -279,14 +296,14 @@ mod tests {
                 caches.catch_up_cache_bytes,
                 0,
                 0,
-                0,
-                maintenance,
+                bookie.as_ref().map_or(0, |bookie| bookie.write_cache_bytes as u64),
+                bookie.map_or(0, |bookie| bookie.move_bytes),
             ]
         };
         [
             // Its bookie's requests and read buffers are the bytes of its publishes and its catch-up cache.
-            with_broker(standalone, STANDALONE, standalone.bookie().move_bytes),
-            with_broker(broker, BROKER, 0),
+            with_broker(standalone, STANDALONE, Some(standalone.standalone_bookie(1))),
+            with_broker(broker, BROKER, None),
             [&[0; 8][..], &bookie_budgets(bookie, 1)[..]].concat(),
         ]
     }
@@ -311,6 +328,16 @@ mod tests {
             }
         }
         assert!(Memory::of_disk(&settings(Reader::Bookie, "300MiB"), 3).is_err());
+    }
+
+    #[test]
+    fn a_write_cache_holds_several_journal_files_if_the_limit_allows_it() {
+        let files =
+            |config: BookieConfig| config.write_cache_bytes as u64 / config.journal_file_bytes;
+        let limits = [512 * MIB, SORTS_FROM_MEMORY_MIN, ROLE_DEFAULT, 64 << 30].map(Memory);
+        assert_eq!(limits.map(|memory| files(memory.cluster_bookie())), [0, 4, 8, 32]);
+        assert_eq!(limits.map(|memory| files(memory.standalone_bookie(1))), [0, 0, 2, 30]);
+        assert_eq!(limits.map(|memory| files(memory.standalone_bookie(3))), [0, 0, 0, 10]);
     }
 
     #[test]
