@@ -105,7 +105,7 @@ pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
     }
     if plan.is_rewritten {
         output::note(
-            "Disk traffic is counted four times, because a bookie sorts batches below 56 KiB. A larger --batch-bytes avoids that.",
+            "Disk traffic is counted 2.4 times, because a bookie sorts batches below 56 KiB. That assumes 1 GiB of memory for each disk. A larger --batch-bytes avoids that.",
         );
     }
     if args.workload.copies == 1 {

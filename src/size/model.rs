@@ -13,8 +13,8 @@ const PLANNED: f64 = 0.5;
 const FILLED_MAX: f64 = 0.8;
 /// A bookie's files stay below this multiple of its live data.
 const OVERHEAD_MAX: f64 = 2.0;
-/// Sorted data is written to the journal, read, written to a run, and read back.
-const SORTED_TRANSFERS: f64 = 4.0;
+/// Sorted data is written to the journal and, from memory, to a run. The bookie's tests allow 2.2 bytes written and 0.2 read for it.
+const SORTED_TRANSFERS: f64 = 2.4;
 /// The messages and bytes a second that are planned for one segment.
 const SEGMENT_MESSAGES: f64 = 20_000.0;
 const SEGMENT_BYTES: f64 = 20.0 * 1024.0 * 1024.0;

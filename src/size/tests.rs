@@ -42,7 +42,7 @@ fn ten_million_messages_a_second_are_limited_by_network_and_disks() {
     assert_eq!(plan.brokers.needed, count(66, "network"));
     assert_eq!(plan.bookies.needed, count(103, "disk bandwidth"));
     let sorted = planned(Workload { batch_bytes: 16 << 10, ..TEN_MILLION }, MACHINES);
-    assert_eq!(sorted.bookies.needed, count(410, "disk bandwidth"));
+    assert_eq!(sorted.bookies.needed, count(246, "disk bandwidth"));
     assert_eq!(plan.segments, count(500, "messages"));
     assert_eq!((plan.live_bytes, plan.object_bytes), (221_184_000_000_000, 0));
     assert_eq!(plan.cross_zone_bytes_per_second, 34_133_333_333);
