@@ -16,7 +16,7 @@ use crate::{
     disk_probe, gc, journal_mark,
     journal_writer::JournalWriter,
     ledger_storage::checkpointer,
-    limbo, maintenance,
+    limbo, maintenance, next_file,
     placement::disk_number,
     registration,
     start::{self, BookieParts, StartError, Started},
@@ -86,6 +86,7 @@ impl Bookie {
         disk_guard::check(shared, &mut guard).await?;
         let tasks = CriticalTasks::of_disk(shared);
         tasks.spawn("journal", JournalWriter::new(Arc::clone(shared), current, next).run());
+        tasks.spawn("next journal file", next_file::run(Arc::clone(shared)));
         tasks.spawn("checkpoints", checkpointer::run(Arc::clone(shared)));
         tasks.spawn("disk guard", disk_guard::run(Arc::clone(shared), guard));
         tasks.spawn("disk probe", disk_probe::run(Arc::clone(shared)));

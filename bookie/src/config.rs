@@ -21,6 +21,8 @@ pub struct BookieConfig {
     pub draining: bool,
     /// The journal rolls to a new file at this size. Also the size of each reserve file (D10).
     pub journal_file_bytes: u64,
+    /// With journal files of at least this size, the next one is prepared when the current one is half full.
+    pub prepared_file_bytes_min: u64,
     /// The size in bytes at which a group accepts no further record. A single larger record still forms a group.
     pub group_bytes_max: usize,
     /// After this long without a group, an empty one is written, so that a synced group does not remain the last one (D4).
@@ -95,6 +97,10 @@ pub struct BookieConfig {
 }
 
 impl BookieConfig {
+    pub(crate) fn prepares_files(&self) -> bool {
+        self.journal_file_bytes >= self.prepared_file_bytes_min
+    }
+
     /// Whether the write cache can hold a sealed journal file beside the open one.
     pub(crate) fn sorts_from_memory(&self) -> bool {
         self.write_cache_bytes as u64 >= 2 * self.journal_file_bytes
@@ -143,6 +149,7 @@ impl Default for BookieConfig {
             runs_auto_recovery: true,
             draining: false,
             journal_file_bytes: 64 << 20,
+            prepared_file_bytes_min: 2 << 20,
             group_bytes_max: 2 << 20,
             idle_group_after: Duration::from_millis(100),
             sync_interval_min: Duration::ZERO,

@@ -340,7 +340,8 @@ impl JournalWriter {
         };
         if self.current.as_ref().is_none_or(is_full) {
             (self.current, self.short_bytes) = (None, 0);
-            let (number, file) = self.shared.run_here(|shared| shared.files.take(purpose))?;
+            let (number, file) =
+                self.shared.run_here(|shared| shared.files.take_for_journal(purpose))?;
             let reserve = purpose == Purpose::Reserve;
             self.current =
                 Some(Current { number, file, position: 0, first_live: self.next, reserve });
@@ -379,6 +380,9 @@ impl JournalWriter {
             && let Some(copy) = self.shared.copy_group(&self.buffer)
         {
             self.shared.cache((number, position), copy);
+        }
+        if (position..position + length as u64).contains(&(limit / 2)) {
+            self.shared.next_file_wake.notify_one();
         }
         disk_guard::note_written(&self.shared, length as u64);
         let mark = Mark { number: self.next, file: current.number, position };

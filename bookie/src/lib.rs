@@ -67,6 +67,7 @@ pub mod disk_guard;
 mod disk_probe;
 mod gc;
 mod journal_mark;
+mod next_file;
 mod registration;
 mod store_changes;
 

@@ -236,6 +236,8 @@ pub(crate) struct BookieState {
     pub(crate) journal_thread_wake: Condvar,
     /// Wakes the journal's task, if the journal has no thread.
     pub(crate) journal_wake: Notify,
+    /// Asks for the journal's next file.
+    pub(crate) next_file_wake: Notify,
     /// Wakes the checkpointer.
     pub(crate) checkpoint_wake: Notify,
     /// Wakes maintenance, for a file that it can sort from memory.
@@ -301,6 +303,7 @@ impl BookieState {
             is_read_only: AtomicBool::new(false),
             journal_thread_wake: Condvar::new(),
             journal_wake: Notify::new(),
+            next_file_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
             sort_wake: Notify::new(),
             damage_wake: Notify::new(),

@@ -6,6 +6,7 @@ use geminga_proto::ids::{EntryId, LedgerId};
 
 use crate::{
     ledger_storage::{checkpointer::JOURNAL_PER_CHECKPOINT, interleaving::Interleaving},
+    next_file,
     state::BookieState,
 };
 
@@ -37,6 +38,7 @@ pub(super) async fn seal_if_due(shared: &Arc<BookieState>, judged: &mut u64) -> 
         shared.run(&shared.maintenance_io, move |shared| Ok(spans_of(shared, file))).await?;
     let is_open = shared.core().last.file == file;
     if is_open && spans.is_interleaved() && spans.scattered_bytes() >= bytes_min {
+        next_file::prepare(shared).await?;
         shared.roll().await;
     }
     Ok(())

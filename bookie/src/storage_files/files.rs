@@ -64,6 +64,9 @@ impl Purpose {
 /// The rows of a file.
 pub(crate) type Rows = Arc<Table<EntryRow>>;
 
+/// A file with its number.
+type Taken = (u64, Arc<dyn DiskFile>);
+
 /// The files of one directory.
 #[derive(Debug)]
 pub(crate) struct Files {
@@ -76,6 +79,9 @@ pub(crate) struct Files {
     free_max: AtomicUsize,
     /// Held while the name of a reserve file changes: a slot that was just taken still has its file.
     naming: Mutex<()>,
+    /// The journal's next file, which is named and has no group. Locked while a journal file is taken, so that the journal writes
+    /// to its files in the order of their numbers.
+    prepared: Mutex<Option<Taken>>,
     state: Mutex<State>,
 }
 
@@ -192,6 +198,7 @@ impl Files {
             read_only_at,
             free_max: free_max.into(),
             naming: Mutex::default(),
+            prepared: Mutex::default(),
             state: Mutex::new(state),
         };
         files.lengthen_reserve()?;
@@ -346,11 +353,37 @@ impl Files {
         removed
     }
 
+    /// Takes the journal's next file ahead of time, unless there is one, or the journal is taking one itself.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub(crate) fn prepare(&self) -> io::Result<()> {
+        if let Some(mut prepared) = self.prepared.try_lock()
+            && prepared.is_none()
+        {
+            *prepared = Some(self.take(Purpose::Normal)?);
+        }
+        Ok(())
+    }
+
+    /// As [`Self::take`], for a journal that is in use.
+    pub(crate) fn take_for_journal(&self, purpose: Purpose) -> io::Result<Taken> {
+        let mut prepared = self.prepared.lock();
+        if let Some((number, file)) = prepared.take() {
+            if purpose == Purpose::Normal {
+                return Ok((number, file));
+            }
+            drop(file);
+            self.discard(number)?;
+        }
+        self.take(purpose)
+    }
+
     /// Takes a file under the next number and makes its name durable (D1).
     ///
     /// # Errors
     /// A refusal for lack of space or of file descriptors, which only uses up the number. Any other error is fatal (D3).
-    pub(crate) fn take(&self, purpose: Purpose) -> io::Result<(u64, Arc<dyn DiskFile>)> {
+    pub(crate) fn take(&self, purpose: Purpose) -> io::Result<Taken> {
         let naming = self.naming.lock();
         let (number, old) = {
             let mut state = self.state.lock();

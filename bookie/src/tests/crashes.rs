@@ -179,6 +179,9 @@ async fn whatever_step_the_power_is_cut_at_what_was_answered_holds() {
             world.config.small_table_rows = 8;
             world.config.free_files_max = [64, 0][seed as usize % 2];
             world.config.write_cache_bytes = [0, 0, 256 << 10][seed as usize % 3];
+            if seed % 5 == 1 {
+                world.config.prepared_file_bytes_min = 0;
+            }
             if seed % 4 == 3 {
                 world.at_level(2).await; // rows go to index files until the cluster's level rises
             }

@@ -26,6 +26,7 @@ mod maintenance_faults;
 mod meanwhile;
 mod moves;
 mod newer;
+mod next_file;
 mod nodes;
 mod readiness;
 mod repairs;

@@ -69,6 +69,7 @@ impl DiskNode {
             id: format!("bookie-{number}"),
             address: format!("bookie-{number}"),
             journal_file_bytes: [8 << 10, 32 << 10, 256 << 10][random.below(3) as usize],
+            prepared_file_bytes_min: [0, u64::MAX][random.below(2) as usize],
             group_bytes_max: [512, 4 << 10, 1 << 20][random.below(3) as usize],
             read_buffer_bytes: [0, 64 << 10, 1 << 20][random.below(3) as usize],
             write_cache_bytes: [0, 64 << 10, 1 << 20][random.below(3) as usize],
@@ -113,7 +114,7 @@ impl DiskNode {
         let is_file = |name: &&String| name.starts_with("journal-") || name.starts_with("run-");
         let files = files.iter().filter(is_file).count() as u64;
         let live = u64::try_from(self.metrics.live_bytes.get()).ok()?;
-        let most = 12 + 3 * live / self.config.journal_file_bytes;
+        let most = 13 + 3 * live / self.config.journal_file_bytes;
         (files > most).then(|| format!("{files} files for {live} bytes that live"))
     }
 
@@ -289,9 +290,21 @@ impl DiskNode {
         world.history.note(format!("{name} of {} is lost: {done}", self.config.id));
     }
 
+    /// The names of all files, without journal files that are only prepared: those do not begin with a group of their own.
+    fn begun_files(&self) -> Option<Vec<String>> {
+        let is_begun = |name: &String| {
+            let Some(number) = name.strip_prefix("journal-") else { return true };
+            let mut file_field = [0u8; 8];
+            let file = self.disk.open_file(name, OpenMode::Read);
+            file.is_ok_and(|file| file.read_at(&mut file_field, 24).is_ok())
+                && format!("{:016x}", u64::from_le_bytes(file_field)) == number
+        };
+        Some(self.disk.list().ok()?.into_iter().filter(is_begun).collect())
+    }
+
     /// Whether it is a run, a table of rows, or a journal file before the last two, of which the newest may be empty.
     fn is_removable(&self, name: &str) -> bool {
-        let names = self.disk.list().unwrap_or_default();
+        let names = self.begun_files().unwrap_or_default();
         let is_later = |other: &&String| other.starts_with("journal-") && other.as_str() > name;
         name.starts_with("run-")
             || name.starts_with("rows-")
@@ -301,7 +314,7 @@ impl DiskNode {
     /// A file, and how many of its first bits may flip.
     fn damageable(&self) -> Option<(String, u64)> {
         let length = |name: &String| self.disk.open_file(name, OpenMode::Read).ok()?.len().ok();
-        let files = self.disk.list().ok()?;
+        let files = self.begun_files()?;
         let newest = files.iter().filter(|name| name.starts_with("journal")).max().cloned();
         // Damage in the newest file, between the mark and the newest group, may lose rows in silence (D8).
         if let Some(newest) = &newest
