@@ -7,12 +7,15 @@
 //! All steps block. On a real disk the journal's own thread runs them in a loop, and wakes the senders itself. Without a thread, as
 //! in the simulation, a task runs the same steps.
 
+mod slow_syncs;
+
 use std::{io, sync::Arc, task::Waker};
 
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::{BLOCK_BYTES, BlockBuffer, DiskFile, is_refusal};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::slow_syncs::SlowSyncs;
 use crate::{
     crash_points::CrashPoint,
     disk_guard,
@@ -27,6 +30,7 @@ use crate::{
         checkpoint::{INDEXED, Mark},
         files::Purpose,
     },
+    validity::Place,
 };
 
 /// Longer groups are worth a copy in the write cache only for their sort.
@@ -66,6 +70,7 @@ pub(crate) struct JournalWriter {
     probe: ProbeFile,
     /// The bytes of short entries in the current file, each in whole blocks.
     short_bytes: u64,
+    slow_syncs: SlowSyncs,
 }
 
 /// One group's items with the places of their entries in it.
@@ -97,6 +102,7 @@ impl JournalWriter {
             resumes_at,
             probe,
             short_bytes: 0,
+            slow_syncs: SlowSyncs::default(),
         }
     }
 
@@ -331,6 +337,7 @@ impl JournalWriter {
     /// Writes and syncs one group, and rolls to another file when this one is full. After `StorageFull` the group's number can be
     /// reused, because the next file ends this one just before that group.
     fn write(&mut self, group: GroupBuilder, purpose: Purpose) -> io::Result<Mark> {
+        let begun = Instant::now();
         let bytes = group.len() as u64;
         let limit = self.shared.config.journal_file_bytes;
         let is_full = |current: &Current| {
@@ -374,8 +381,7 @@ impl JournalWriter {
             }
             written => written?,
         }
-        self.shared.metrics.journal_sync_duration.observe(started.elapsed().as_secs_f64());
-        self.shared.metrics.journal_group_bytes.observe(length as f64);
+        self.note_synced([begun, started], (number, position), length);
         if self.is_worth_caching(position, length as u64)
             && let Some(copy) = self.shared.copy_group(&self.buffer)
         {
@@ -389,6 +395,26 @@ impl JournalWriter {
         self.current = Some(Current { position: position + length as u64, ..current });
         self.next += 1;
         Ok(mark)
+    }
+
+    /// Counts a synced group, and logs it if it was slow. The line distinguishes the disk's time from the time before the write.
+    fn note_synced(&mut self, [begun, written]: [Instant; 2], place: Place, bytes: usize) {
+        let (now, shared) = (Instant::now(), &self.shared);
+        shared.metrics.journal_sync_duration.observe((now - written).as_secs_f64());
+        shared.metrics.journal_group_bytes.observe(bytes as f64);
+        if let Some(slow_syncs) = self.slow_syncs.note(now - begun, now) {
+            tracing::warn!(
+                bookie_id = shared.config.id,
+                disk = shared.disk_number,
+                write_and_sync = ?(now - written),
+                before_write = ?(written - begun),
+                bytes,
+                file = place.0,
+                position = place.1,
+                slow_syncs,
+                "a sync of the journal was slow, and publishers waited for it"
+            );
+        }
     }
 
     /// Counts the batch's short entries. Returns whether a follower or a sort is likely to read its group.
