@@ -5,17 +5,22 @@
 //! queue --take--> [ group: one buffer, one write, one sync ] --complete--> rows, flags, answers
 //! ```
 //! All steps block. On a real disk the journal's own thread runs them in a loop, and wakes the senders itself. Without a thread, as
-//! in the simulation, a task runs the same steps.
+//! in the simulation, a task runs the same steps. With a backlog, `ahead.rs` encodes the next group during the write.
 
+mod ahead;
 mod slow_syncs;
 
 use std::{io, sync::Arc, task::Waker};
 
+use bytes::Bytes;
 use geminga_ledger::bookie_rpc::{AddAnswer, Unknown};
 use geminga_runtime::disk::{BLOCK_BYTES, BlockBuffer, DiskFile, is_refusal};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::slow_syncs::SlowSyncs;
+use self::{
+    ahead::{Ahead, Destination},
+    slow_syncs::SlowSyncs,
+};
 use crate::{
     crash_points::CrashPoint,
     disk_guard,
@@ -71,6 +76,9 @@ pub(crate) struct JournalWriter {
     /// The bytes of short entries in the current file, each in whole blocks.
     short_bytes: u64,
     slow_syncs: SlowSyncs,
+    /// Whether the batch left items in the queue.
+    has_backlog: bool,
+    ahead: Ahead,
 }
 
 /// One group's items with the places of their entries in it.
@@ -89,7 +97,7 @@ impl Drop for StopsThread {
 impl JournalWriter {
     pub(crate) fn new(shared: Arc<BookieState>, current: Option<Current>, next: u64) -> Self {
         let buffer = BlockBuffer::with_capacity(shared.config.group_bytes_max);
-        let (batch, wakers) = (Vec::new(), Vec::new());
+        let (batch, wakers, ahead) = (Vec::new(), Vec::new(), Ahead::new(&shared));
         let (owes_empty, resumes_at, probe) = (true, None, ProbeFile::default());
         Self {
             shared,
@@ -103,6 +111,8 @@ impl JournalWriter {
             probe,
             short_bytes: 0,
             slow_syncs: SlowSyncs::default(),
+            has_backlog: false,
+            ahead,
         }
     }
 
@@ -175,7 +185,7 @@ impl JournalWriter {
             return;
         }
         let now = Instant::now();
-        let bytes_max = self.shared.config.group_bytes_max.min(GROUP_BYTES_MAX);
+        let bytes_max = group_bytes_max(&self.shared);
         let on_reserve = self.current.as_ref().is_some_and(|current| current.reserve);
         let urgent_only = on_reserve && core.disk_level != DiskLevel::Writable;
         let batch = &mut self.batch;
@@ -208,10 +218,17 @@ impl JournalWriter {
                 }
             }
         }
+        self.has_backlog = core.queue.next_bytes().is_some();
     }
 
-    /// Encodes the batch, and records each entry's position in the group.
-    fn encode(&mut self) -> GroupBuilder {
+    /// Puts the batch's group into the buffer, and records each entry's position in it. Returns a copy for the write cache, if one
+    /// was made ahead.
+    fn encode(&mut self, destination: Destination) -> Option<Bytes> {
+        let mut copy = None;
+        if self.ahead.take(destination, &mut self.batch, &mut self.buffer, &mut copy) {
+            self.shared.metrics.journal_groups_overlapped.inc();
+            return copy;
+        }
         let mut group = GroupBuilder::new(std::mem::take(&mut self.buffer));
         for (item, place) in &mut self.batch {
             match item {
@@ -225,7 +242,8 @@ impl JournalWriter {
                 | Item::Seal { .. } => {}
             }
         }
-        group
+        self.buffer = destination.finish(&self.shared, group);
+        None
     }
 
     /// Writes the batch and answers it. Without a batch, writes an empty group (D4).
@@ -241,9 +259,8 @@ impl JournalWriter {
 
     /// After `StorageFull` the batch is still unanswered.
     fn commit_to(&mut self, purpose: Purpose) -> io::Result<()> {
-        let group = self.encode();
-        let place = if group.is_empty() {
-            self.buffer = group.finish(&[0; 16], 0, 0, 0); // nothing to write: all before is synced
+        let place = if self.batch.iter().all(|(item, _)| item.record_bytes() == 0) {
+            // Nothing to write: all before is synced.
             if self.batch.iter().any(|(item, _)| matches!(item, Item::Probe { .. })) {
                 self.probe.sync(&self.shared)?;
             }
@@ -252,7 +269,7 @@ impl JournalWriter {
             self.owes_empty = true;
             let interval = self.shared.config.sync_interval_min;
             self.resumes_at = (!interval.is_zero()).then(|| Instant::now() + interval);
-            match self.write(group, purpose) {
+            match self.write(purpose) {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                     self.refuse_busy(&error);
                     return Ok(());
@@ -304,9 +321,8 @@ impl JournalWriter {
     }
 
     fn commit_empty(&mut self) -> io::Result<()> {
-        let group = GroupBuilder::new(std::mem::take(&mut self.buffer));
         self.owes_empty = false;
-        match self.write(group, Purpose::Normal) {
+        match self.write(Purpose::Normal) {
             Ok(place) => self.complete(Some(place)),
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 self.shared.core().ran_full = true;
@@ -334,11 +350,12 @@ impl JournalWriter {
         }
     }
 
-    /// Writes and syncs one group, and rolls to another file when this one is full. After `StorageFull` the group's number can be
-    /// reused, because the next file ends this one just before that group.
-    fn write(&mut self, group: GroupBuilder, purpose: Purpose) -> io::Result<Mark> {
+    /// Writes and syncs the batch's group, and rolls to another file when this one is full. After `StorageFull` the group's number
+    /// can be reused, because the next file ends this one just before that group.
+    fn write(&mut self, purpose: Purpose) -> io::Result<Mark> {
         let begun = Instant::now();
-        let bytes = group.len() as u64;
+        let records: usize = self.batch.iter().map(|(item, _)| item.record_bytes()).sum();
+        let bytes = (GROUP_HEADER_BYTES + records) as u64;
         let limit = self.shared.config.journal_file_bytes;
         let is_full = |current: &Current| {
             let rows = self.shared.core().ledgers.rows_in(current.number);
@@ -356,23 +373,24 @@ impl JournalWriter {
         let Some(current) = self.current.take() else {
             return Err(io::Error::other("no journal file"));
         };
-        let bytes = group.finish(
-            &self.shared.identity.nonce,
-            current.number,
-            self.next,
-            current.first_live,
-        );
+        let (file, number, position) = (&current.file, current.number, current.position);
+        let destination =
+            Destination { file: number, number: self.next, first_live: current.first_live };
+        let copy = self.encode(destination);
+        let length = self.buffer.len();
+        let is_cached = self.is_worth_caching(position, length as u64);
+        if self.has_backlog {
+            let next = Destination { number: self.next + 1, ..destination };
+            self.ahead.start(&self.shared, next, is_cached);
+        }
         let started = Instant::now();
         self.shared.scheduler.note_journal_write(started);
-        let length = bytes.len();
-        let (file, number, position) = (&current.file, current.number, current.position);
         let written = self.shared.run_here(|shared| {
-            file.write_all_at(&bytes, position)?;
+            file.write_all_at(&self.buffer, position)?;
             shared.crash.pass(CrashPoint::GroupWritten)?;
             file.sync()?;
             shared.crash.pass(CrashPoint::GroupSynced)
         });
-        self.buffer = bytes;
         match written {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && position == 0 => {
                 // The new file holds no group. If it stayed, each refusal would cost the full disk another file.
@@ -382,9 +400,7 @@ impl JournalWriter {
             written => written?,
         }
         self.note_synced([begun, started], (number, position), length);
-        if self.is_worth_caching(position, length as u64)
-            && let Some(copy) = self.shared.copy_group(&self.buffer)
-        {
+        if is_cached && let Some(copy) = copy.or_else(|| self.shared.copy_group(&self.buffer)) {
             self.shared.cache((number, position), copy);
         }
         if (position..position + length as u64).contains(&(limit / 2)) {
@@ -428,6 +444,10 @@ impl JournalWriter {
         !self.batch.is_empty()
             && (length <= SHORT_GROUP_BYTES || (may_be_sorted && config.sorts_from_memory()))
     }
+}
+
+fn group_bytes_max(shared: &BookieState) -> usize {
+    shared.config.group_bytes_max.min(GROUP_BYTES_MAX)
 }
 
 /// Applies a synced group: its entries become held, its flags take effect, and its adds are answered. `place` is none for a

@@ -9,6 +9,7 @@ geminga_runtime::metrics! {
             Histogram::new([0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0]);
         pub journal_group_bytes: Histogram = "geminga_bookie_journal_group_bytes", "Bytes of one journal group",
             Histogram::new([4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0]);
+        pub journal_groups_overlapped: Counter = "geminga_bookie_journal_groups_overlapped", "Full journal groups that were encoded during the write before them";
         pub adds: Counter = "geminga_bookie_adds", "Adds acknowledged";
         pub adds_failed: Counter = "geminga_bookie_adds_failed", "Adds refused or of unknown outcome";
         pub busy: Counter = "geminga_bookie_busy", "Requests refused as busy"; // D12

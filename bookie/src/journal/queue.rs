@@ -9,6 +9,8 @@ use geminga_ledger::{
 use geminga_proto::ids::{EntryId, LedgerId};
 use tokio::{sync::oneshot, time::Instant};
 
+use super::format::{GROUP_HEADER_BYTES, RECORD_HEADER_BYTES};
+
 /// Notified when everything accepted earlier is synced.
 pub(crate) type Synced = oneshot::Sender<Result<(), Unknown>>;
 
@@ -49,6 +51,27 @@ impl Item {
             _ => 0,
         }
     }
+
+    /// The bytes of its record in a group; 0 if it has none.
+    pub(crate) fn record_bytes(&self) -> usize {
+        match self {
+            Self::Add { entry, .. } => RECORD_HEADER_BYTES + entry.encoded_len(),
+            Self::Fence { .. } | Self::Tombstone { .. } | Self::MovedAway { .. } => {
+                RECORD_HEADER_BYTES + size_of::<u64>()
+            }
+            Self::Repeat { .. } | Self::Barrier { .. } | Self::Probe { .. } | Self::Seal { .. } => {
+                0
+            }
+        }
+    }
+}
+
+/// The parts of a queued add that make its record, and its ticket.
+#[derive(Debug)]
+pub(crate) struct QueuedAdd {
+    pub(crate) entry: Entry,
+    pub(crate) recovery: bool,
+    pub(crate) ticket: u64,
 }
 
 /// The queue.
@@ -85,6 +108,21 @@ impl Queue {
     /// Bytes of the next item.
     pub(crate) fn next_bytes(&self) -> Option<usize> {
         self.items.front().map(Item::bytes)
+    }
+
+    /// The leading adds, if they fill a group of this size, so that later requests cannot change it. They stay in the queue.
+    pub(crate) fn full_group(&self, bytes_max: usize) -> Option<Vec<QueuedAdd>> {
+        let mut bytes = GROUP_HEADER_BYTES;
+        let count = self.items.iter().position(|item| {
+            bytes += RECORD_HEADER_BYTES + item.bytes();
+            bytes > bytes_max
+        })?;
+        let mut adds = Vec::with_capacity(count);
+        for item in self.items.iter().take(count) {
+            let Item::Add { entry, recovery, ticket, .. } = item else { return None };
+            adds.push(QueuedAdd { entry: entry.clone(), recovery: *recovery, ticket: *ticket });
+        }
+        (count > 0).then_some(adds)
     }
 
     /// Drops all requests; their callers learn that the bookie has ended.

@@ -28,6 +28,7 @@ mod moves;
 mod newer;
 mod next_file;
 mod nodes;
+mod overlap;
 mod readiness;
 mod repairs;
 mod restores;
