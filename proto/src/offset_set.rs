@@ -6,6 +6,7 @@ mod bitmap;
 
 use std::collections::BTreeMap;
 
+use bytes::BufMut;
 use prost::encoding::{decode_varint, encode_varint};
 
 use self::bitmap::{BITS_MAX, Bitmap};
@@ -20,6 +21,8 @@ const LEAF_SPARE_BYTES: usize = 16;
 const BITMAP_RUNS_MIN: usize = LEAF_RUNS_MAX * 3 / 4;
 /// The estimated memory of a leaf apart from its content: its entry in a tree whose nodes are half full, and its allocation.
 const LEAF_BYTES: usize = 80;
+/// An edit of a packed leaf writes at most three runs, each as two varints of up to ten bytes.
+const EDIT_BYTES_MAX: usize = 60;
 
 /// Offsets, kept as half-open runs `[start, end)` that neither overlap nor touch.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +37,7 @@ pub struct OffsetSet {
 
 #[derive(Clone, Debug)]
 enum Leaf {
-    /// The first run begins at the key.
+    /// The first gap counts from the key.
     Packed(Vec<u8>),
     Dense(Bitmap),
 }
@@ -49,6 +52,13 @@ impl Leaf {
         match self {
             Self::Packed(packed) => LEAF_BYTES + packed.len(),
             Self::Dense(bitmap) => LEAF_BYTES + bitmap.bytes(),
+        }
+    }
+
+    fn count_runs(&self) -> usize {
+        match self {
+            Self::Packed(packed) => count_packed(packed),
+            Self::Dense(bitmap) => bitmap.runs(),
         }
     }
 
@@ -213,21 +223,23 @@ impl OffsetSet {
     /// Adds or removes `[start, end)` by rewriting only the runs that it touches. Returns false if [`Self::replace`] must follow,
     /// because the change moves a leaf's key, involves a second leaf, or leaves too few or too many runs in the leaf.
     fn edit_leaf(&mut self, start: u64, end: u64, adds: bool) -> bool {
-        let runs_min = if self.leaves.len() == 1 { 1 } else { LEAF_RUNS_MIN };
+        let lowest = self.leaves.first_key_value().map(|(key, _)| *key);
         let Some((&first, leaf)) = self.leaves.range_mut(..=end).next_back() else { return false };
+        // The lowest leaf has none before it to be merged with.
+        let runs_min = if lowest == Some(first) { 1 } else { LEAF_RUNS_MIN };
         let leaf = match leaf {
-            Leaf::Packed(packed) if first < start => packed,
+            Leaf::Packed(packed) if first <= start => packed,
             Leaf::Dense(bitmap) if first <= start && (!adds || end - first <= BITS_MAX) => {
                 let (start, end) = (start - first, end - first);
                 self.len -= bitmap.count(start, end);
-                self.runs -= bitmap.runs();
                 self.bytes -= bitmap.bytes();
+                let before = bitmap.runs_around(start, end);
                 bitmap.fill(start, end, adds);
-                let runs = bitmap.runs();
+                let after = bitmap.runs_around(start, end);
                 self.len += if adds { end - start } else { 0 };
-                self.runs += runs;
+                self.runs = self.runs - before + after;
                 self.bytes += bitmap.bytes();
-                return runs >= BITMAP_RUNS_MIN;
+                return after >= before || bitmap.runs() >= BITMAP_RUNS_MIN;
             }
             _ => return false,
         };
@@ -246,19 +258,22 @@ impl OffsetSet {
         }
         let new = if adds { [(left, right), (0, 0)] } else { [(left, start), (end, right)] };
         let new = || new.into_iter().filter(|run| run.0 < run.1);
-        // A run is two varints, and each of them has one byte without the high bit.
-        let runs = leaf.iter().filter(|byte| **byte < 0x80).count() / 2 - old_runs + new().count();
+        let runs = count_packed(leaf) - old_runs + new().count();
         if !(runs_min..=LEAF_RUNS_MAX).contains(&runs) {
             return false;
         }
         // The next run is written again too, because its gap changes.
-        let (old, packed) = (kept..leaf.len() - rest.len(), pack_all(from, new().chain(next), 8));
+        let mut buffer = [0_u8; EDIT_BYTES_MAX];
+        let mut unused = &mut buffer[..];
+        pack_into(from, new().chain(next), &mut unused);
+        let used = EDIT_BYTES_MAX - unused.len();
+        let (old, packed) = (kept..leaf.len() - rest.len(), &buffer[..used]);
         let growth = packed.len().saturating_sub(old.len());
         if leaf.len() + growth > leaf.capacity() {
             leaf.reserve_exact(growth + LEAF_SPARE_BYTES);
         }
         self.bytes = self.bytes - old.len() + packed.len();
-        drop(leaf.splice(old, packed));
+        drop(leaf.splice(old, packed.iter().copied()));
         self.runs = self.runs - old_runs + new().count();
         self.len = self.len - old_len + new().map(|run| run.1 - run.0).sum::<u64>();
         true
@@ -268,7 +283,11 @@ impl OffsetSet {
     fn replace(&mut self, start: u64, end: u64, mut new: Option<(u64, u64)>) {
         let near = self.leaves.range(..=start).next_back().or_else(|| self.leaves.iter().next());
         let first = near.map_or(start, |(first, _)| *first);
-        let mut runs: Vec<(u64, u64)> = Vec::new();
+        let touched = self.leaves.range(first..=end.max(first));
+        // Leaves between the first and the last one keep none of their runs.
+        let mut counts = touched.map(|(_, leaf)| leaf.count_runs());
+        let runs_max = counts.next().unwrap_or(0) + counts.next_back().unwrap_or(0) + 2;
+        let mut runs: Vec<(u64, u64)> = Vec::with_capacity(runs_max);
         let mut push = |run: (u64, u64)| match runs.last_mut() {
             Some(last) if last.1 == run.0 => last.1 = run.1,
             _ => runs.push(run),
@@ -325,7 +344,7 @@ impl OffsetSet {
 
     fn take_leaf(&mut self, first: u64) -> Vec<(u64, u64)> {
         let Some(leaf) = self.leaves.remove(&first) else { return Vec::new() };
-        let mut runs = Vec::with_capacity((leaf.bytes() - LEAF_BYTES) / 2);
+        let mut runs = Vec::with_capacity(leaf.count_runs());
         runs.extend(leaf.runs(first, first));
         self.runs -= runs.len();
         self.len -= runs.iter().map(|run| run.1 - run.0).sum::<u64>();
@@ -397,21 +416,26 @@ pub fn merge_runs(runs: &mut Vec<(u64, u64)>) {
 /// Ascending runs as varints: gap, length, gap, length ... from the offset `from` on.
 #[must_use]
 pub fn pack(from: u64, runs: &[(u64, u64)]) -> Vec<u8> {
-    pack_all(from, runs.iter().copied(), runs.len() * 2)
+    let mut packed: Vec<u8> = Vec::with_capacity(runs.len() * 2);
+    pack_into(from, runs.iter().copied(), &mut packed);
+    packed
 }
 
-fn pack_all(mut from: u64, runs: impl Iterator<Item = (u64, u64)>, capacity: usize) -> Vec<u8> {
-    let mut packed = Vec::with_capacity(capacity);
+fn pack_into(mut from: u64, runs: impl Iterator<Item = (u64, u64)>, packed: &mut impl BufMut) {
     for (start, end) in runs {
         for number in [start - from, end - start] {
             match number {
-                0..0x80 => packed.push(number as u8),
-                _ => encode_varint(number, &mut packed),
+                0..0x80 => packed.put_u8(number as u8),
+                _ => encode_varint(number, packed),
             }
         }
         from = end;
     }
-    packed
+}
+
+/// A run is two varints, and each of them has one byte without the high bit.
+fn count_packed(packed: &[u8]) -> usize {
+    packed.iter().filter(|byte| **byte < 0x80).count() / 2
 }
 
 /// Reads what [`pack`] wrote. The runs end at damaged bytes, or at a number that overflows.

@@ -51,7 +51,14 @@ impl Bitmap {
     }
 
     pub(super) fn runs(&self) -> usize {
-        (0..self.words.len()).map(|at| self.run_starts(at).count_ones() as usize).sum()
+        self.runs_around(0, self.bits())
+    }
+
+    /// The number of runs that begin in the words of the bits from `start` to `end`, both included. A change of `[start, end)`
+    /// changes no other beginning.
+    pub(super) fn runs_around(&self, start: u64, end: u64) -> usize {
+        let words = start / 64..(end / 64 + 1).min(self.words.len() as u64);
+        words.map(|at| self.run_starts(at as usize).count_ones() as usize).sum()
     }
 
     /// The bits of a word at which a run begins.

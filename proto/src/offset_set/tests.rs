@@ -117,3 +117,14 @@ fn holes_take_at_most_two_bits_for_each_offset_in_whatever_order_they_come() {
         assert_eq!((acked.runs(), left.bytes()), (1, 0));
     }
 }
+
+#[test]
+fn offsets_leave_the_front_of_the_lowest_leaf_in_place() {
+    let mut set = OffsetSet::default();
+    set.insert(0, 1_000);
+    set.extend((1..200).map(|n| (n * 10_000, n * 10_000 + 1)));
+    assert!((0..999).all(|offset| set.edit_leaf(offset, offset + 1, false)));
+    assert_eq!((set.next_inside(0), set.len(), set.runs()), (Some(999), 200, 200));
+    set.insert(0, 2);
+    assert_eq!(set.within(0, 10_000).collect::<Vec<_>>(), [(0, 2), (999, 1_000)]);
+}
