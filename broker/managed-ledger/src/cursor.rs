@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
-    offset_set::{OffsetSet, unpack},
+    offset_set::{OffsetSet, merge_runs, unpack},
     storage::v1::{
         Acked, AckedRuns, AcksEnded, BarrierOpened, Commit, CursorState, DeadLettered, Delivered,
         DueStart, ExternalLetter, GroupBegan, Idle, KeyTable, Leased, PendingAck, Redelivered,
@@ -240,13 +240,7 @@ impl Cursor {
             Settlement::Accept(runs) => {
                 check(runs.iter().all(|(first, last)| stored(*first, *last)))?;
                 let (joined, runs) = self.join_runs(runs.iter(), bounds)?;
-                let filled =
-                    (joined.next() > self.marks.next()).then(|| (self.marks.next(), joined.next()));
-                let ranges = filled
-                    .into_iter()
-                    .chain(joined.above().iter())
-                    .flat_map(|(first, end)| [first, end - 1])
-                    .collect();
+                let ranges = joined.into_iter().flat_map(|(first, end)| [first, end - 1]).collect();
                 let record = Record::Acked(Acked { ranges, ..record });
                 Ok(Decided { record, runs, decisions: 0 })
             }
@@ -372,18 +366,21 @@ impl Cursor {
         if fits { Ok(decided) } else { Err(CursorError::TooManyRuns { limit: bounds.holes_max }) }
     }
 
-    /// Merges inclusive runs that are to be settled. Also returns the number of runs that they add to the cursor.
+    /// Merges inclusive runs that are to be settled into half-open ones from mark-delete on. Also returns the number of runs that
+    /// they add to the cursor.
     fn join_runs<'a>(
         &self,
         runs: impl Iterator<Item = &'a (Offset, Offset)>,
         bounds: &Bounds,
-    ) -> Result<(MarkDelete, usize), CursorError> {
-        let mut joined = MarkDelete::new(self.marks.next());
-        for (first, last) in runs {
-            joined.settle(first.0, last.0 + 1);
-        }
+    ) -> Result<(Vec<(u64, u64)>, usize), CursorError> {
+        let next = self.marks.next();
+        let mut joined: Vec<(u64, u64)> =
+            runs.map(|(first, last)| (first.0.max(next), last.0 + 1)).collect();
+        joined.retain(|run| run.0 < run.1);
+        merge_runs(&mut joined);
         // A dead letter whose copy is stored must be settled, at any offset.
-        let counted = joined.above().iter().filter(|run| !self.redelivery.is_dead(run.0, run.1));
+        let counted =
+            joined.iter().filter(|run| run.0 > next && !self.redelivery.is_dead(run.0, run.1));
         let growth = counted.map(|run| 1 - self.marks.joined_by(run.0, run.1) as isize);
         let runs = usize::try_from(growth.sum::<isize>()).unwrap_or(0);
         if runs > 0 && self.marks.above().runs() + runs + bounds.queued_runs > bounds.holes_max {
@@ -408,7 +405,7 @@ impl Cursor {
             let ranges =
                 lease.ranges.iter().filter(|(first, last)| first <= last && *last < bounds.end);
             let ranges: Vec<(Offset, Offset)> = ranges
-                .flat_map(|(first, last)| self.marks.open_within(first.0, last.0 + 1))
+                .flat_map(|(first, last)| self.marks.open(first.0, last.0 + 1))
                 .map(|(first, end)| (Offset(first), Offset(end - 1)))
                 .collect();
             let fits = ranges.len().min(capacity);
@@ -513,7 +510,7 @@ impl Cursor {
                 }
             }
             Record::Leased(leased) => {
-                redelivery.apply_leased(leased, |first, end| marks.open_within(first, end));
+                redelivery.apply_leased(leased, marks);
             }
             Record::DeadLettered(dead) => {
                 for one in &dead.dead {
@@ -711,7 +708,7 @@ impl Cursor {
         pending_acks.had_acks = state.had_pending_acks;
         Self {
             pending_acks,
-            redelivery: RedeliveryState::decode(state, |first, end| marks.open_within(first, end)),
+            redelivery: RedeliveryState::decode(state, &marks),
             marks,
             reset_epoch: state.reset_epoch,
             properties: state.properties.clone().into_iter().collect(),

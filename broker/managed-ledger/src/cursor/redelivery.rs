@@ -23,6 +23,7 @@ use geminga_proto::{
     },
 };
 
+use super::mark_delete::MarkDelete;
 use crate::{
     run_map::RunMap,
     types::{DeadLetter, DeadLetterCounts, KeyOwner, LeaseRecord, Redelivery, RedeliveryView},
@@ -148,7 +149,7 @@ impl RedeliveryState {
 
     /// The parts of `open` to which a lease under this attempt applies. Later attempts and decisions take precedence over it.
     pub(crate) fn leasable(&self, open: &[(u64, u64)], attempt: u32) -> Vec<(u64, u64)> {
-        let mut leasable = Vec::new();
+        let mut leasable = Vec::with_capacity(open.len());
         for &(first, end) in open {
             let ended = self.pending.within(first, end).filter(|(.., p)| p.attempt > attempt);
             let dead =
@@ -179,19 +180,18 @@ impl RedeliveryState {
         }
     }
 
-    /// `open` gives the parts of a range that are not settled.
-    pub(crate) fn apply_leased(
-        &mut self,
-        record: &Leased,
-        open: impl Fn(u64, u64) -> Vec<(u64, u64)>,
-    ) {
+    /// Applies the leases to the messages that are not settled.
+    pub(crate) fn apply_leased(&mut self, record: &Leased, marks: &MarkDelete) {
         if record.exact {
             self.leases.clear();
         }
         for lease in &record.leases {
-            for range in lease.ranges.as_chunks::<2>().0 {
-                self.lease(&open(range[0], range[1].saturating_add(1)), lease);
+            let ranges = lease.ranges.as_chunks::<2>().0;
+            let mut open: Vec<(u64, u64)> = Vec::with_capacity(ranges.len());
+            for range in ranges {
+                open.extend(marks.open(range[0], range[1].saturating_add(1)));
             }
+            self.lease(&open, lease);
         }
         self.leases_exact = record.exact || (record.part && self.leases_exact);
     }
@@ -244,20 +244,20 @@ impl RedeliveryState {
         more
     }
 
-    /// Decodes a cursor's full state. `open` returns the unsettled parts of a range.
-    pub(crate) fn decode(state: &CursorState, open: impl Fn(u64, u64) -> Vec<(u64, u64)>) -> Self {
+    /// Decodes a cursor's full state, for the messages that are not settled.
+    pub(crate) fn decode(state: &CursorState, marks: &MarkDelete) -> Self {
         let mut decoded = Self::after_decisions(state.dead_letters);
         decoded.keys = state.keys.iter().map(key_owner).collect();
         for pending in &state.pending {
-            let open = open(pending.first, pending.last.saturating_add(1));
+            let open = marks.open_within(pending.first, pending.last.saturating_add(1));
             decoded.redeliver(&open, pending);
         }
         for dead in &state.dead {
-            let settled = open(dead.offset, dead.offset.saturating_add(1)).is_empty();
+            let settled = marks.open(dead.offset, dead.offset.saturating_add(1)).next().is_none();
             decoded.decide(dead, settled);
         }
         let leases = state.leases.clone();
-        decoded.apply_leased(&Leased { leases, ..Leased::default() }, open);
+        decoded.apply_leased(&Leased { leases, ..Leased::default() }, marks);
         decoded.leases_exact = state.leases_exact;
         decoded
     }
