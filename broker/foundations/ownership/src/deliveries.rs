@@ -9,7 +9,7 @@ use bytes::Bytes;
 use geminga_managed_ledger::ManagedLedger;
 use geminga_proto::{
     ids::SubscriptionId,
-    offset_set::{merge_runs, pack, unpack},
+    offset_set::{pack, unpack},
     storage::v1::SegmentSummary,
 };
 use geminga_runtime::boxed;
@@ -46,12 +46,13 @@ impl DeliveredRuns {
 
     /// Returns whether any of the run was delivered before the load.
     fn add(&mut self, start: u64, end: u64) -> bool {
-        match self.all.iter_mut().rfind(|run| run.0 <= start) {
-            Some(run) if start <= run.1 => run.1 = run.1.max(end),
-            _ => self.all.push((start, end)),
-        }
-        if self.all.len() > 1 {
-            merge_runs(&mut self.all);
+        let first = self.all.partition_point(|run| run.1 < start);
+        let after = self.all.partition_point(|run| run.0 <= end);
+        if first < after {
+            self.all[first] = (start.min(self.all[first].0), end.max(self.all[after - 1].1));
+            self.all.drain(first + 1..after);
+        } else {
+            self.all.insert(first, (start, end));
         }
         if self.all.len() > RUNS_MAX {
             let oldest = self.all.remove(0);
@@ -150,6 +151,7 @@ impl Segment {
 
 #[cfg(test)]
 mod tests {
+    use geminga_proto::offset_set::merge_runs;
     use proptest::prelude::*;
 
     use super::*;
