@@ -35,6 +35,7 @@
 //! # Modules
 //! - `core`: the dispatcher and its parts;
 //! - `ranges`, `runs`: sets and maps of offsets, as runs;
+//! - `sorted`: the ordered map under them and under the indexes by time;
 //! - `failover`, `key_table`: which consumer has a segment, or a range of key hashes: pure functions of their names;
 //! - `key_slots`: the ranges of keys that a consumer chooses itself;
 //! - `affinity`: segment affinity, which decides which of very many consumers have a stream on every segment;
@@ -47,6 +48,7 @@ mod key_slots;
 mod key_table;
 mod ranges;
 mod runs;
+mod sorted;
 mod visits;
 
 pub use affinity::SegmentAffinity;

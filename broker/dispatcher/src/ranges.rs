@@ -1,13 +1,11 @@
 //! A set of offsets as disjoint runs. Its size depends on the number of runs, not of offsets.
 
-use std::collections::BTreeMap;
-
-use super::visits::count_visit;
+use super::{sorted::SortedMap, visits::count_visit};
 
 /// Offsets, kept as half-open runs `[start, end)` that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeSet {
-    runs: BTreeMap<u64, u64>,
+    runs: SortedMap<u64, u64>,
     len: u64,
 }
 
@@ -51,19 +49,21 @@ impl RangeSet {
         if self.contains(from) {
             return Some(from);
         }
-        self.runs.range(from..).next().map(|(start, _)| *start)
+        self.runs.iter_from(from).next().map(|(start, _)| *start)
     }
 
     /// The offset after the set's last offset below `end`; 0 if there is none.
     pub(crate) fn end_below(&self, end: u64) -> u64 {
-        self.runs.range(..end).next_back().map_or(0, |(_, until)| end.min(*until))
+        let last = end.checked_sub(1).and_then(|below| self.runs.up_to(below));
+        last.map_or(0, |(_, until)| end.min(*until))
     }
 
     /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
         let first = self.run_at(start).map_or(start, |run| run.0);
         self.runs
-            .range(first..end.max(first))
+            .iter_from(first)
+            .take_while(move |run| run.0 < end)
             .inspect(|_| count_visit())
             .map(move |(s, e)| ((*s).max(start), (*e).min(end)))
             .filter(|(s, e)| s < e)
@@ -74,13 +74,13 @@ impl RangeSet {
         if start >= end {
             return;
         }
-        if let Some(mut last) = self.runs.last_entry().filter(|last| *last.get() == start) {
-            *last.get_mut() = end;
+        if let Some(last_end) = self.runs.last_value_mut().filter(|until| **until == start) {
+            *last_end = end;
             self.len += end - start;
             return;
         }
         let mut end = end;
-        while let Some((&first, until)) = self.runs.range_mut(..=end).next_back()
+        while let Some((first, until)) = self.runs.up_to_mut(end)
             && *until >= start
         {
             count_visit();
@@ -90,7 +90,7 @@ impl RangeSet {
                 return;
             }
             self.len -= *until - first;
-            self.runs.remove(&first);
+            self.runs.remove(first);
         }
         self.runs.insert(start, end);
         self.len += end - start;
@@ -101,14 +101,14 @@ impl RangeSet {
         if start >= end || self.is_empty() {
             return;
         }
-        while let Some((&first, until)) = self.runs.range_mut(..end).next_back()
+        while let Some((first, until)) = self.runs.up_to_mut(end - 1)
             && *until > start
         {
             count_visit();
             let run_end = std::mem::replace(until, start);
             self.len -= run_end.min(end) - first.max(start);
             if first >= start {
-                self.runs.remove(&first);
+                self.runs.remove(first);
             }
             if run_end > end {
                 self.runs.insert(end, run_end);
@@ -126,8 +126,8 @@ impl RangeSet {
 
     fn run_at(&self, offset: u64) -> Option<(u64, u64)> {
         count_visit();
-        let last = Some(self.runs.last_key_value()?).filter(|last| *last.0 <= offset);
-        let (start, end) = last.or_else(|| self.runs.range(..=offset).next_back())?;
+        let last = Some(self.runs.last()?).filter(|last| last.0 <= offset);
+        let (start, end) = last.or_else(|| self.runs.up_to(offset))?;
         (*end > offset).then_some((*start, *end))
     }
 }

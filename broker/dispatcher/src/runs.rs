@@ -1,15 +1,13 @@
 //! A map from offsets to values, stored as runs. Its size depends on the number of runs, not of offsets.
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
 
-use super::visits::count_visit;
+use super::{sorted::SortedMap, visits::count_visit};
 
 /// Values of offsets, kept as half-open runs that do not overlap. Neighbours with the same value are one run.
 #[derive(Clone, Debug)]
 pub struct RunMap<T> {
-    runs: BTreeMap<u64, (u64, T)>,
+    runs: SortedMap<u64, (u64, T)>,
 }
 
 /// A run `[start, end)` with its value.
@@ -20,7 +18,7 @@ pub(crate) type Runs<T> = SmallVec<Run<T>, 3>;
 
 impl<T> Default for RunMap<T> {
     fn default() -> Self {
-        Self { runs: BTreeMap::new() }
+        Self { runs: SortedMap::default() }
     }
 }
 
@@ -41,9 +39,9 @@ impl<T: Copy + PartialEq> RunMap<T> {
     #[must_use]
     pub fn get(&self, offset: u64) -> Option<Run<T>> {
         count_visit();
-        // Most look-ups are at the tail of the log, and a range search costs several times as much.
-        let last = Some(self.runs.last_key_value()?).filter(|last| *last.0 <= offset);
-        let (start, (end, value)) = last.or_else(|| self.runs.range(..=offset).next_back())?;
+        // Most look-ups are at the tail of the log, and need no search.
+        let last = Some(self.runs.last()?).filter(|last| last.0 <= offset);
+        let (start, (end, value)) = last.or_else(|| self.runs.up_to(offset))?;
         (*end > offset).then_some((*start, *end, *value))
     }
 
@@ -51,21 +49,22 @@ impl<T: Copy + PartialEq> RunMap<T> {
     #[must_use]
     pub fn next(&self, offset: u64) -> Option<Run<T>> {
         self.get(offset).or_else(|| {
-            self.runs.range(offset..).next().map(|(start, (end, value))| (*start, *end, *value))
+            self.runs.iter_from(offset).next().map(|(start, (end, value))| (*start, *end, *value))
         })
     }
 
     /// The offset after the last run; 0 if there is no run.
     #[must_use]
     pub fn end(&self) -> u64 {
-        self.runs.last_key_value().map_or(0, |(_, (end, _))| *end)
+        self.runs.last().map_or(0, |(_, (end, _))| *end)
     }
 
     /// The runs within `[start, end)`, clipped to that range.
     pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = Run<T>> + '_ {
         let first = self.get(start).map_or(start, |run| run.0);
         self.runs
-            .range(first..end.max(first))
+            .iter_from(first)
+            .take_while(move |run| run.0 < end)
             .inspect(|_| count_visit())
             .map(move |(s, (e, value))| ((*s).max(start), (*e).min(end), *value))
             .filter(|(s, e, _)| s < e)
@@ -87,7 +86,7 @@ impl<T: Copy + PartialEq> RunMap<T> {
         }
         // Include the neighbours that are merged. The other runs stay unchanged, as does everything derived from them.
         let mut exact = None;
-        for (&s, (e, old)) in self.runs.range_mut(..=end).rev() {
+        for (s, (e, old)) in self.runs.down_from_mut(end) {
             if (s < end && *e > start) || (*e >= start && Some(*old) == value) {
                 gone.push((s, *e, *old));
             }
@@ -126,7 +125,7 @@ impl<T: Copy + PartialEq> RunMap<T> {
         }
         // A run that begins where a removed one began takes over its entry.
         for (s, ..) in gone.iter().filter(|run| came.iter().all(|new| new.0 != run.0)) {
-            self.runs.remove(s);
+            self.runs.remove(*s);
         }
         for (s, e, value) in &came {
             self.runs.insert(*s, (*e, *value));

@@ -1,8 +1,6 @@
 //! The order in which a shared subscription delivers its ready messages: by due time.
 
-use std::collections::BTreeSet;
-
-use crate::RunMap;
+use crate::{RunMap, sorted::SortedSet};
 
 /// Messages that became due within one step are delivered in offset order. A dispatcher that falls behind can thus put several
 /// messages of a batch into one delivery, and catch up.
@@ -13,7 +11,7 @@ pub(crate) const DUE_STEP_MS: u64 = 200;
 pub(crate) struct DueOrder {
     steps: RunMap<u64>,
     /// Index: the runs as (step, start, end).
-    order: BTreeSet<(u64, u64, u64)>,
+    order: SortedSet<(u64, u64, u64)>,
 }
 
 impl DueOrder {
@@ -28,9 +26,11 @@ impl DueOrder {
     fn put(&mut self, start: u64, end: u64, step: Option<u64>) {
         let (gone, came) = self.steps.put(start, end, step);
         for (start, end, step) in gone {
-            self.order.remove(&(step, start, end));
+            self.order.remove((step, start, end));
         }
-        self.order.extend(came.into_iter().map(|(start, end, step)| (step, start, end)));
+        for (start, end, step) in came {
+            self.order.insert((step, start, end));
+        }
     }
 
     pub(super) fn runs(&self) -> usize {
@@ -40,7 +40,7 @@ impl DueOrder {
     /// The step and the offset of the next message below the frontier. Only step 0 reaches beyond the frontier.
     pub(crate) fn first(&self, frontier: u64) -> Option<(u64, u64)> {
         let first = self.order.first().filter(|run| run.1 < frontier);
-        first.or_else(|| self.order.range((1, 0, 0)..).next()).map(|run| (run.0, run.1))
+        first.or_else(|| self.order.iter_from((1, 0, 0)).next()).map(|run| (run.0, run.1))
     }
 
     /// The next run of this step, from the offset on.
@@ -48,7 +48,7 @@ impl DueOrder {
         if let Some((_, end, _)) = self.steps.get(from).filter(|run| run.2 == step) {
             return Some((from, end));
         }
-        let next = self.order.range((step, from, 0)..).next();
+        let next = self.order.iter_from((step, from, 0)).next();
         next.filter(|run| run.0 == step).map(|run| (run.1, run.2))
     }
 }

@@ -1,7 +1,5 @@
 //! Queries about offsets.
 
-use std::{collections::BTreeSet, ops::Bound};
-
 use super::{OffsetStates, StateRun, deferred::DeferredMessages, due_order::DueOrder};
 use crate::{
     DispatchKind,
@@ -9,6 +7,7 @@ use crate::{
         attempts::handles::FoundRuns,
         parts::{DispatchTerms, MessageState, READ_AHEAD_MS},
     },
+    sorted::SortedSet,
 };
 
 /// The maximum number of runs that one read for redeliveries and timers looks for.
@@ -251,10 +250,10 @@ impl OffsetStates {
 
     /// The delayed run that is due last, as (due, start, end), if it is below the frontier. Only there can it be deferred.
     pub(crate) fn most_distant(&self) -> Option<(u64, u64, u64)> {
-        self.delays.last().copied().filter(|timer| timer.2 <= self.frontier)
+        self.delays.last().filter(|timer| timer.2 <= self.frontier)
     }
 
-    fn first_timer(&self) -> Option<&(u64, u64, u64)> {
+    fn first_timer(&self) -> Option<(u64, u64, u64)> {
         self.delays.first().into_iter().chain(self.pauses.first()).min()
     }
 
@@ -266,14 +265,12 @@ impl OffsetStates {
     /// A waiting run whose due time has come.
     pub(crate) fn first_due(&self, now_ms: u64) -> Option<StateRun> {
         let (_, start, end) = self.first_timer().filter(|timer| timer.0 <= now_ms)?;
-        Some((*start, *end, self.state(*start)?))
+        Some((start, end, self.state(start)?))
     }
 
     /// The first timer of a delivery time after this position.
     pub(crate) fn delay_after(&self, after: TimerPosition) -> Option<TimerPosition> {
-        timers_after(&self.delays, after)
-            .next()
-            .map(|&(due, start, _)| TimerPosition { due, start })
+        timers_after(&self.delays, after).next().map(|(due, start, _)| TimerPosition { due, start })
     }
 
     /// The delayed runs after this position, earliest due first: (due, start, end, attempt).
@@ -287,8 +284,8 @@ impl OffsetStates {
             let earlier = pauses.next_if(|pause| delays.peek().is_none_or(|delay| pause < delay));
             earlier.or_else(|| delays.next())
         });
-        all.filter_map(|(due, start, end)| match self.state(*start) {
-            Some(MessageState::Waiting { attempt, .. }) => Some((*due, *start, *end, attempt)),
+        all.filter_map(|(due, start, end)| match self.state(start) {
+            Some(MessageState::Waiting { attempt, .. }) => Some((due, start, end, attempt)),
             _ => None,
         })
     }
@@ -310,9 +307,9 @@ impl OffsetStates {
 
     /// The runs whose lease is over, by offset.
     pub(crate) fn leases_over(&self, now_ms: u64) -> Vec<StateRun> {
-        let over = self.leases.range(..=(now_ms, u64::MAX, u64::MAX));
+        let over = self.leases.iter().take_while(|lease| lease.0 <= now_ms);
         let mut runs: Vec<StateRun> =
-            over.filter_map(|(_, start, end)| Some((*start, *end, self.state(*start)?))).collect();
+            over.filter_map(|(_, start, end)| Some((start, end, self.state(start)?))).collect();
         runs.sort_unstable_by_key(|run| run.0);
         runs
     }
@@ -387,8 +384,9 @@ impl OffsetStates {
 }
 
 fn timers_after(
-    timers: &BTreeSet<(u64, u64, u64)>,
+    timers: &SortedSet<(u64, u64, u64)>,
     TimerPosition { due, start }: TimerPosition,
-) -> impl Iterator<Item = &(u64, u64, u64)> {
-    timers.range((Bound::Excluded((due, start, u64::MAX)), Bound::Unbounded))
+) -> impl Iterator<Item = (u64, u64, u64)> {
+    // No run ends there, so this leaves out the timer at the position itself.
+    timers.iter_from((due, start, u64::MAX))
 }

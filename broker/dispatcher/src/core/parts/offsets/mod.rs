@@ -7,7 +7,7 @@ mod find;
 mod repeats;
 mod unheld;
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
 use geminga_proto::offset_set::OffsetSet;
 
@@ -15,7 +15,7 @@ pub use self::find::TimerPosition;
 use self::{deferred::DeferredMessages, due_order::DueOrder};
 pub(crate) use self::{deferred::ReadTimes, unheld::UnheldRun};
 use super::MessageState;
-use crate::{DispatchKind, RangeSet, Run, RunMap, runs::Runs};
+use crate::{DispatchKind, RangeSet, Run, RunMap, runs::Runs, sorted::SortedSet};
 
 /// Half-open offsets with their state.
 pub(crate) type StateRun = Run<MessageState>;
@@ -44,11 +44,11 @@ pub(crate) struct OffsetStates {
     /// Index, shared subscriptions only: ready offsets by due time.
     due_order: DueOrder,
     /// Index: runs that wait for their own delivery time, as (due, start, end).
-    delays: BTreeSet<(u64, u64, u64)>,
+    delays: SortedSet<(u64, u64, u64)>,
     /// Index: the same for runs that wait for the end of a pause.
-    pauses: BTreeSet<(u64, u64, u64)>,
+    pauses: SortedSet<(u64, u64, u64)>,
     /// Index: runs with a lease, as (end of the lease, start, end).
-    leases: BTreeSet<(u64, u64, u64)>,
+    leases: SortedSet<(u64, u64, u64)>,
     /// Index, for ordered delivery only: offsets that cannot be delivered yet, and block all later ones.
     barriers: RangeSet,
     counts: Counts,
@@ -136,9 +136,9 @@ impl OffsetStates {
             deferred: DeferredMessages::default(),
             ready: RangeSet::default(),
             due_order: DueOrder::default(),
-            delays: BTreeSet::new(),
-            pauses: BTreeSet::new(),
-            leases: BTreeSet::new(),
+            delays: SortedSet::default(),
+            pauses: SortedSet::default(),
+            leases: SortedSet::default(),
             barriers: RangeSet::default(),
             counts: Counts::default(),
             repeats: RunMap::default(),
@@ -215,10 +215,10 @@ impl OffsetStates {
         let (mut before, came) = self.states.put(start, end, state);
         for (s, e, run) in &before {
             if let Some(due) = run.timer() {
-                self.timers_of(*run).remove(&(due, *s, *e));
+                self.timers_of(*run).remove((due, *s, *e));
             }
             if let Some(until) = run.lease_end() {
-                self.leases.remove(&(until, *s, *e));
+                self.leases.remove((until, *s, *e));
             }
         }
         for &(s, e, run) in &came {
@@ -244,7 +244,7 @@ impl OffsetStates {
         StateChange { start, end, before, state, orphaned }
     }
 
-    fn timers_of(&mut self, waiting: MessageState) -> &mut BTreeSet<(u64, u64, u64)> {
+    fn timers_of(&mut self, waiting: MessageState) -> &mut SortedSet<(u64, u64, u64)> {
         match waiting {
             MessageState::Waiting { given: true, .. } => &mut self.delays,
             _ => &mut self.pauses,
