@@ -211,7 +211,6 @@ impl OffsetStates {
         if !self.repeats.is_empty() && !matches!(state, Some(MessageState::Settling { .. })) {
             self.repeats.put(start, end, None);
         }
-        self.deferred.remove(start, end);
         let (mut before, came) = self.states.put(start, end, state);
         for (s, e, run) in &before {
             if let Some(due) = run.timer() {
@@ -233,6 +232,10 @@ impl OffsetStates {
             (run.0, run.1) = (run.0.max(start), run.1.min(end));
             run.0 < run.1
         });
+        // An offset that had a state was not deferred.
+        if before.iter().map(|run| run.1 - run.0).sum::<u64>() < end - start {
+            self.deferred.remove(start, end);
+        }
         before.iter().for_each(|run| self.leave(*run));
         if let Some(state) = state {
             self.enter((start, end, state), orphaned);
