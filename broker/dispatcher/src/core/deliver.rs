@@ -1,5 +1,7 @@
 //! Chooses the next delivery: first redeliveries and messages that have come due, then fresh messages.
 
+use smallvec::SmallVec;
+
 use super::{
     parts::{Demand, MessageState, chunks::follows_redelivery, levels::DeliveryBounds},
     reads::FEED_READ_AHEAD,
@@ -138,7 +140,9 @@ impl<B: DispatchBatch> Dispatcher<B> {
             Some(step) => self.tracker.offsets.due_order().next_run(step, at),
             None => self.tracker.offsets.next_ready(at).map(|start| (start, u64::MAX)),
         };
-        let (mut runs, mut messages, mut at) = (Vec::new(), 0, first);
+        // A vector would grow several times for scattered messages.
+        let mut runs: SmallVec<(u64, u64), 32> = SmallVec::new();
+        let (mut messages, mut at) = (0, first);
         while messages < capacity
             && runs.len() < DELIVERY_RUNS_MAX
             && let Some((start, step_end)) = next_run(at).filter(|run| run.0 < end)
@@ -155,7 +159,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
         }
         let consumer =
             self.chunks.taker_of(&batch, consumer, &self.tracker, &mut self.delivery_hold)?;
-        self.give(consumer, batch, runs, attempt)
+        self.give(consumer, batch, runs.to_vec(), attempt)
     }
 
     fn deliver_fresh(&mut self) -> Option<BatchDelivery<B>> {
