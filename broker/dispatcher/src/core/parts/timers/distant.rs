@@ -56,7 +56,8 @@ impl DelayTimers {
         }
     }
 
-    /// Messages at these offsets have outdated their blocks. Adds the waiting neighbours again, which no read may meet for long.
+    /// Messages at these offsets have outdated their blocks. Adds the waiting neighbours again, which no read may meet for long. A
+    /// block with a near timer is left until that fires.
     pub(super) fn index_neighbours(
         &self,
         outdated: impl IntoIterator<Item = u64>,
@@ -67,8 +68,15 @@ impl DelayTimers {
         let mut blocks: Vec<u64> = outdated.into_iter().map(|at| at - at % BLOCK_OFFSETS).collect();
         blocks.sort_unstable();
         blocks.dedup();
+        let is_near = |state: MessageState| match state {
+            MessageState::Waiting { due, given, .. } => given && due <= near_ms,
+            _ => false,
+        };
         for first in blocks {
             let end = first + BLOCK_OFFSETS;
+            if offsets.within(first, end).any(|run| is_near(run.2)) {
+                continue;
+            }
             let left_out = index.distant(first, near_ms) | self.chunks.word(first);
             let timers = offsets.within(first, end).filter_map(|run| match run.2 {
                 MessageState::Waiting { due, given: true, .. } => Some((run.0, run.1, due)),
