@@ -222,6 +222,21 @@ fn with_few_timers_every_message_comes_once_and_on_time_while_the_limit_changes(
 }
 
 #[test]
+fn free_timers_go_to_the_nearest_deferred_messages_at_once() {
+    // Each batch has one message for each second.
+    let due_of = |offset: u64| 10_000 + offset % 100 * 1_000 + offset / 100;
+    let mut run = Run::new(DispatchKind::Shared, MANY, 10, 100, due_of);
+    run.core.configure(DispatcherSettings { timers_max: Some(1), ..Default::default() });
+    assert!(run.take().is_empty());
+    run.core.configure(DispatcherSettings { timers_max: Some(101), ..Default::default() });
+    let before = run.core.tracker.members.changes();
+    assert!(run.take_at(9_999).is_empty());
+    let timers = run.core.timers().delayed(TimerPosition::default(), usize::MAX);
+    assert_eq!((timers.len(), timers.last().map(|timer| timer.0)), (101, Some(20_000)));
+    assert_eq!(run.core.tracker.members.changes() - before, 100, "no timer was taken back");
+}
+
+#[test]
 fn due_messages_that_no_consumer_takes_stay_in_the_log() {
     for kind in [DispatchKind::Shared, DispatchKind::KeyShared] {
         let mut run = Run::new(kind, MANY, 100, 20, scattered);

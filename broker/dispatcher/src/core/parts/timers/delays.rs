@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use geminga_proto::due_index::PAGE_OFFSETS;
+
 use super::{DelayTimers, TURN_MESSAGES};
 use crate::{
     DispatchBatch, DispatcherAction,
@@ -148,12 +150,22 @@ impl DelayTimers {
         tracker: &mut DeliveryTracker<B>,
     ) {
         let runs = tracker.offsets.deferred_mut().take_unread(batch.base(), batch.end());
+        let horizon_ms = self.horizon_ms(batch, &runs, tracker);
+        // The page of the last message beyond the horizon, and the earliest time of such messages in it.
+        let mut earliest: Option<(u64, u64)> = None;
         for offset in runs.iter().flat_map(|run| run.0..run.1) {
             let at = (offset - batch.base()) as u32;
             let due = batch.deliver_at(at);
+            if due > horizon_ms {
+                let page = offset / PAGE_OFFSETS;
+                if earliest.is_none_or(|(its_page, first_ms)| its_page != page || due < first_ms) {
+                    earliest = Some((page, due));
+                    read_again(offset, due, tracker);
+                }
+                continue;
+            }
             if due > tracker.terms.now() && !self.free_timer_for(due, tracker) {
-                let times = tracker.terms.read_times(due);
-                tracker.offsets.deferred_mut().read_at(offset, offset + 1, times);
+                read_again(offset, due, tracker);
                 continue;
             }
             if tracker.terms.by_key() {
@@ -172,6 +184,35 @@ impl DelayTimers {
         if tracker.terms.is_shared() && batch.has_delays() {
             tracker.reading.timed_mut().offer(batch, tracker.terms.now(), &tracker.offsets);
         }
+    }
+
+    /// The time beyond which the deferred messages of these runs get no timer. They take only their part of the free timers, the
+    /// nearest first, since later batches would take the others from them. A message that is due soon, or before a timer, is never
+    /// beyond it.
+    fn horizon_ms<B: DispatchBatch>(
+        &self,
+        batch: &B,
+        runs: &[(u64, u64)],
+        tracker: &DeliveryTracker<B>,
+    ) -> u64 {
+        let (terms, offsets) = (&tracker.terms, &tracker.offsets);
+        let messages: u64 = runs.iter().map(|run| run.1 - run.0).sum();
+        let free = self.max().saturating_sub(offsets.timers_in_use());
+        let part =
+            free.saturating_mul(messages).div_ceil(offsets.deferred().offsets().len().max(1));
+        if part >= messages {
+            return u64::MAX;
+        }
+        // The next read is a pause from now at the earliest, and must be a pause before the message.
+        let soon_ms = terms.now().saturating_add(terms.limits().run_pause_ms.saturating_mul(2));
+        let least_ms = soon_ms.max(offsets.most_distant().map_or(0, |timer| timer.0));
+        if part == 0 {
+            return least_ms;
+        }
+        let mut times: Vec<u64> = Vec::with_capacity(messages as usize);
+        let all = runs.iter().flat_map(|run| run.0..run.1);
+        times.extend(all.map(|offset| batch.deliver_at(index_in(batch, offset))));
+        least_ms.max(*times.select_nth_unstable(part as usize - 1).1)
     }
 
     /// The next read for deferred messages that may be due, or else for timers that are due soon.
@@ -321,6 +362,12 @@ fn defer<B: DispatchBatch>(
     tracker.put(start, end, None); // forgets their keys
     let times = tracker.terms.read_times(due);
     tracker.offsets.deferred_mut().add(start, end, times);
+}
+
+/// The message stays deferred, and its page is read again in time.
+fn read_again<B: DispatchBatch>(offset: u64, due: u64, tracker: &mut DeliveryTracker<B>) {
+    let times = tracker.terms.read_times(due);
+    tracker.offsets.deferred_mut().read_at(offset, offset + 1, times);
 }
 
 fn delayed(due: u64) -> MessageState {
