@@ -40,6 +40,9 @@ pub struct DispatcherSettings<'a> {
     pub timer_bytes_max: Option<u64>,
     /// The limit on timers in memory. It is initially `parked_messages_max`, and never more.
     pub timers_max: Option<u64>,
+    /// After timers of delayed messages have fired, the next ones wait this many microseconds for each of them, and 40 ms at most.
+    /// So dense messages of one batch share a delivery. It applies to shared subscriptions without rules, and is initially 0.
+    pub timer_gathering_us: Option<u64>,
     /// The number of [retries](crate::TimersView::retries) at which new messages wait, as they do at the limit of ack holes.
     pub retries_max: Option<u64>,
 }
@@ -94,6 +97,9 @@ impl<B: DispatchBatch> Dispatcher<B> {
         }
         if let Some(timers_max) = settings.timers_max {
             self.timers.on_timers_max(timers_max, &self.tracker.terms);
+        }
+        if let Some(gathering_us) = settings.timer_gathering_us {
+            self.timers.set_gathering_us(gathering_us);
         }
         if let Some(retries_max) = settings.retries_max {
             self.tracker.offsets.set_retries_max(retries_max);

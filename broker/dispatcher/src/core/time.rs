@@ -10,9 +10,8 @@ impl<B: DispatchBatch> Dispatcher<B> {
         if !self.tracker.terms.time_goes_on(now_ms) {
             return;
         }
-        self.timers.come_due(&mut self.tracker);
+        self.timers.fire(&mut self.tracker);
         self.expiry.note_due(self.tracker.sizes.on_time(now_ms), now_ms);
-        self.timers.fire_pages(now_ms, &mut self.tracker);
         if self.tracker.terms.stopping() {
             return;
         }
@@ -37,6 +36,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
         self.tracker.assignment.clock_is_set(moved);
         self.effects.records.clock_is_set(moved);
         self.tracker.reading.timed_mut().clear();
+        self.timers.stop_gathering();
         self.effects.drops.clock_is_set(moved);
         self.expiry.end_read_pause();
         self.tracker.move_times(moved);

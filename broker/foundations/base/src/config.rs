@@ -200,6 +200,8 @@ pub struct BrokerLimits {
     /// Messages of a subscription on one segment that wait for a time, a key or a consumer. At this limit the dispatcher reads no
     /// later messages until some have left.
     pub delayed_messages_max: u64,
+    /// The time for which the timers of a shared subscription gather, for each one that has just fired (L6).
+    pub timer_gathering: Duration,
     /// Dead letters of a subscription on one segment whose copy is not stored yet. At this number rejects are refused.
     pub dead_letters_max: usize,
     /// The time for which a dead letter that itself cannot be copied may block those behind it.
@@ -381,6 +383,7 @@ impl Default for BrokerLimits {
             consumers_max: 1_000,
             consumer_grace: Duration::from_secs(5),
             delayed_messages_max: 2_000_000,
+            timer_gathering: Duration::from_micros(100),
             dead_letters_max: 10_000,
             letter_timeout: Duration::from_secs(600),
             claims_max: 1_000,

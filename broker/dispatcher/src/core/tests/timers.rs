@@ -1,5 +1,7 @@
 //! Delayed messages harm no other: order by key and by due time, and what they cost in reads and memory.
 
+use proptest::prelude::*;
+
 use super::{super::super::visits::visits_of, *};
 
 const MANY: u64 = 1 << 40;
@@ -95,6 +97,29 @@ impl Run {
     fn take_at(&mut self, now_ms: u64) -> Vec<u64> {
         self.core.on_time(now_ms);
         self.take()
+    }
+
+    /// Lets timers gather, and wakes the dispatcher only when it requests it. Returns the number of turns that deliver something,
+    /// and the longest time by which a message is late.
+    fn gather_all(&mut self) -> (u64, u64) {
+        let settings = DispatcherSettings { timer_gathering_us: Some(100), ..Default::default() };
+        self.core.configure(settings);
+        assert!(self.take().is_empty());
+        let times: Vec<u64> = self.log.iter().flat_map(|batch| batch.delays.clone()).collect();
+        let (mut all, mut turns, mut late_ms) = (Vec::new(), 0_u64, 0_u64);
+        while let Some(now) = self.core.progress().next_time().filter(|time| *time < DAY_MS) {
+            assert!(now > self.core.tracker.terms.now(), "a busy loop at {now}");
+            self.core.on_time(now);
+            let given = self.take_and_accept();
+            turns += u64::from(!given.is_empty());
+            for offset in given {
+                late_ms = late_ms.max(now.checked_sub(times[offset as usize]).expect("not early"));
+                all.push(offset);
+            }
+        }
+        all.sort_unstable();
+        assert!(all.into_iter().eq(0..times.len() as u64), "each message comes once");
+        (turns, late_ms)
     }
 
     fn held(&self) -> Vec<(HeldBy, u64)> {
@@ -417,4 +442,57 @@ fn a_failure_gets_the_default_backoff_only_if_the_subscription_has_none() {
     assert_eq!(pauses, [100, 200, 6_400, 10_000, 10_000]);
     let own = DeliveryPolicy { backoff_ms: 5, ..none };
     assert_eq!(own.with_backoff(RetryBackoff::StoredOrDefault), own);
+}
+
+/// A time within `spread_ms` from the 10th second on, in no order of offsets.
+fn dense(offset: u64, spread_ms: u64) -> u64 {
+    10_000 + offset.wrapping_mul(0x9e37_79b9) % spread_ms
+}
+
+#[test]
+fn dense_timers_of_a_shared_subscription_gather_and_cost_no_further_read() {
+    for (batches, count, spread_ms) in [(6, 1_000, 200), (1_500, 1, 50)] {
+        let mut run =
+            Run::new(DispatchKind::Shared, MANY, batches, count, |at| dense(at, spread_ms));
+        let (turns, late_ms) = run.gather_all();
+        assert!(turns <= 10 && late_ms < 40, "{turns} turns, {late_ms} ms late");
+        assert!(run.reads.iter().all(|reads| *reads == 2), "batches of {count}");
+    }
+}
+
+#[test]
+fn timers_do_not_gather_if_they_are_sparse_or_by_key() {
+    let mut run = Run::new(DispatchKind::Shared, MANY, 1, 1_000, |at| dense(at, 200));
+    assert_eq!(run.gather_all(), (200, 0));
+    let mut run = Run::new(DispatchKind::KeyShared, MANY, 1, 1_000, |at| dense(at, 20));
+    assert_eq!(run.gather_all(), (20, 0));
+}
+
+#[test]
+fn timers_do_not_gather_across_a_change_of_the_clock() {
+    let due_of = |offset: u64| if offset < 1_000 { dense(offset, 2) } else { 10_002 };
+    let mut run = Run::new(DispatchKind::Shared, MANY, 1, 1_001, due_of);
+    run.core.configure(DispatcherSettings { timer_gathering_us: Some(100), ..Default::default() });
+    assert!(run.take().is_empty());
+    assert_eq!(run.take_at(10_001).len(), 1_000);
+    assert!(run.take_at(10_002).is_empty(), "it waits for others");
+    run.core.on_clock_set(-5_000);
+    assert_eq!(run.take_at(10_002), [1_000]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn gathered_messages_come_once_and_a_pause_late_at_most_however_few_timers_there_are(
+        count in 1u32..300,
+        spread_ms in 1u64..300,
+        timers_max in prop_oneof![50u64..2_000, Just(MANY)],
+    ) {
+        let batches = 2_000 / u64::from(count);
+        let mut run = Run::new(DispatchKind::Shared, MANY, batches, count, |at| dense(at, spread_ms));
+        run.core.configure(DispatcherSettings { timers_max: Some(timers_max), ..Default::default() });
+        let (_, late_ms) = run.gather_all();
+        prop_assert!(late_ms <= 40 + LIMITS.run_pause_ms, "{late_ms} ms late");
+    }
 }

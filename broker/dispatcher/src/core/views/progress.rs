@@ -5,7 +5,8 @@ use crate::{
     core::{
         effects::EffectQueue,
         parts::{
-            DeliveryHold, JoinedChunks, LookAheadScan, MessageExpiry, RateThrottle, SplitBarrier,
+            DelayTimers, DeliveryHold, JoinedChunks, LookAheadScan, MessageExpiry, RateThrottle,
+            SplitBarrier,
         },
         reads::is_reading,
         tracker::DeliveryTracker,
@@ -17,6 +18,7 @@ use crate::{
 pub struct ProgressView<'a, B> {
     tracker: &'a DeliveryTracker<B>,
     effects: &'a EffectQueue<B>,
+    timers: &'a DelayTimers,
     look_ahead: &'a LookAheadScan,
     expiry: &'a MessageExpiry,
     joined: &'a JoinedChunks,
@@ -32,6 +34,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
         let Self {
             tracker,
             effects,
+            timers,
             look_ahead,
             expiry,
             joined,
@@ -43,6 +46,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
         ProgressView {
             tracker,
             effects,
+            timers,
             look_ahead,
             expiry,
             joined,
@@ -61,10 +65,14 @@ impl<B: DispatchBatch> ProgressView<'_, B> {
             return None;
         }
         let in_grace = self.tracker.members.in_grace(self.tracker.terms.now());
+        let gathered = |time_ms: u64| time_ms.max(self.timers.gathers_until());
         let times = [
-            self.tracker.offsets.next_due(),
-            self.tracker.reading.next_read_ahead(&self.tracker.terms, &self.tracker.offsets),
-            self.tracker.reading.timed().next_time(),
+            self.tracker.offsets.next_due().map(gathered),
+            self.tracker
+                .reading
+                .next_read_ahead(&self.tracker.terms, &self.tracker.offsets)
+                .map(gathered),
+            self.tracker.reading.timed().next_time().map(gathered),
             self.tracker.offsets.first_lease_end(),
             self.tracker.members.next_time(),
             self.expiry.next_expiry(&self.tracker.terms, &self.tracker.members),

@@ -272,6 +272,7 @@ impl DispatcherTask {
             delivered_before: Some(&delivered.before_load),
             due_index: Some(ledger.due_index()),
             prefetch_windows: Some(true),
+            timer_gathering_us: u64::try_from(limits.timer_gathering.as_micros()).ok(),
             delivery_bound: delivered.bound,
             ..Default::default()
         });

@@ -146,6 +146,8 @@ impl Server {
         // Nobody connects to these ports: clients call the broker directly.
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut config = BrokerConfig::new(format!("broker-{number}"), any_port);
+        // So that even a few timers gather.
+        config.limits.timer_gathering = Duration::from_millis(40);
         if is_for_kafka {
             use geminga_broker::config::{KAFKA, ListenerConfig};
             config.set_listener(ListenerConfig::new(KAFKA, any_port));

@@ -7,7 +7,7 @@ use geminga_proto::due_index::PAGE_OFFSETS;
 
 use super::{DelayTimers, TURN_MESSAGES};
 use crate::{
-    DispatchBatch, DispatcherAction,
+    DispatchBatch, DispatchKind, DispatcherAction,
     core::{
         deliver::DELIVERY_RUNS_MAX,
         parts::{DispatchTerms, MessageState, OffsetStates, RecordsInFlight},
@@ -153,6 +153,7 @@ impl DelayTimers {
         let horizon_ms = self.horizon_ms(batch, &runs, tracker);
         // The page of the last message beyond the horizon, and the earliest time of such messages in it.
         let mut earliest: Option<(u64, u64)> = None;
+        let mut has_due = false;
         for offset in runs.iter().flat_map(|run| run.0..run.1) {
             let at = (offset - batch.base()) as u32;
             let due = batch.deliver_at(at);
@@ -172,9 +173,13 @@ impl DelayTimers {
                 tracker.keys.learn(offset, batch.key_hash(at), None, false);
             }
             tracker.put(offset, offset + 1, Some(delayed(due)));
+            has_due |= due <= tracker.terms.now();
+        }
+        // These are late already, and count against the capacity for deferred messages only once they are ready.
+        if has_due {
+            self.come_due(tracker);
         }
         if !runs.is_empty() {
-            self.come_due(tracker);
             self.index_neighbours(
                 [batch.base(), batch.end() - 1],
                 &tracker.terms,
@@ -327,26 +332,39 @@ impl DelayTimers {
         None
     }
 
-    pub(crate) fn come_due<B: DispatchBatch>(&self, tracker: &mut DeliveryTracker<B>) {
-        let mut delayed = Vec::new();
+    /// Fires the timers whose time has come, unless they gather.
+    pub(crate) fn fire<B: DispatchBatch>(&mut self, tracker: &mut DeliveryTracker<B>) {
+        let now_ms = tracker.terms.now();
+        self.on_time();
+        if now_ms < self.gathers_until() {
+            return;
+        }
+        let fired = self.come_due(tracker);
+        // A key, a priority, a TTL or a length limit depends on a message from the moment at which it is due.
+        if tracker.terms.kind() == DispatchKind::Shared && !tracker.terms.has_rules() {
+            self.gather_after(fired, now_ms);
+        }
+        self.fire_pages(now_ms, tracker);
+    }
+
+    /// Makes the waiting messages ready whose time has come. Returns the number of timers of delivery times among them.
+    fn come_due<B: DispatchBatch>(&self, tracker: &mut DeliveryTracker<B>) -> u64 {
+        let (mut delayed, mut fired) = (Vec::new(), 0_u64);
         while let Some((start, end, MessageState::Waiting { attempt, given, .. })) =
             tracker.offsets.first_due(tracker.terms.now())
         {
             tracker.put(start, end, Some(MessageState::Ready { attempt }));
             if given {
                 delayed.extend([start, end - 1]);
+                fired += 1;
             }
         }
         self.index_neighbours(delayed, &tracker.terms, &tracker.offsets);
+        fired
     }
 
     /// Fires the timers of deferred messages, and drops the batches that no timer needs.
-    pub(crate) fn fire_pages<B: DispatchBatch>(
-        &mut self,
-        now_ms: u64,
-        tracker: &mut DeliveryTracker<B>,
-    ) {
-        self.on_time();
+    fn fire_pages<B: DispatchBatch>(&self, now_ms: u64, tracker: &mut DeliveryTracker<B>) {
         while let Some(page) = tracker.offsets.deferred_mut().fire(now_ms) {
             self.leave_distant_blocks(page, tracker);
         }

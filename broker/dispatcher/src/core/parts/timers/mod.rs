@@ -11,6 +11,8 @@ use geminga_proto::{due_index::DueIndex, offset_set::OffsetSet};
 pub const TIMER_BYTES: u64 = 200;
 /// Messages of batches with delays that one read requests, and after which the caller lets other tasks run.
 pub(crate) const TURN_MESSAGES: u64 = 8_192;
+/// The longest time for which timers gather.
+const GATHERING_MS_MAX: u64 = 40;
 
 #[derive(Debug)]
 pub(crate) struct DelayTimers {
@@ -27,6 +29,10 @@ pub(crate) struct DelayTimers {
     /// Delayed messages that were read ahead of the frontier and are not parked yet, and an offset after all of them.
     coming: u64,
     coming_until: u64,
+    /// See [`DispatcherSettings::timer_gathering_us`](crate::DispatcherSettings::timer_gathering_us).
+    gathering_us: u64,
+    /// No timer fires before this time.
+    gathers_until: u64,
 }
 
 impl DelayTimers {
@@ -40,6 +46,8 @@ impl DelayTimers {
             read: 0,
             coming: 0,
             coming_until: 0,
+            gathering_us: 0,
+            gathers_until: 0,
         }
     }
 
@@ -50,6 +58,24 @@ impl DelayTimers {
 
     pub(crate) fn set_share(&mut self, share: u64) {
         self.share = share;
+    }
+
+    pub(crate) fn set_gathering_us(&mut self, gathering_us: u64) {
+        self.gathering_us = gathering_us;
+    }
+
+    pub(crate) fn gathers_until(&self) -> u64 {
+        self.gathers_until
+    }
+
+    /// This many timers of delivery times have just fired.
+    fn gather_after(&mut self, timers: u64, now_ms: u64) {
+        let pause_ms = timers.saturating_mul(self.gathering_us).div_ceil(1_000);
+        self.gathers_until = now_ms.saturating_add(pause_ms.min(GATHERING_MS_MAX));
+    }
+
+    pub(crate) fn stop_gathering(&mut self) {
+        self.gathers_until = 0;
     }
 
     /// Whether more may be examined without a read. Only a read lets other tasks run.
