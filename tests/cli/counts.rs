@@ -1,9 +1,12 @@
 //! The limits on a standalone's work that docs/internals/profiles.md states, as far as they need no valgrind.
 
+use std::time::UNIX_EPOCH;
+
 use futures::{StreamExt, future::join_all};
-use geminga_client::{Client, Message, Start, topic_name};
+use geminga_client::{Batching, Client, Message, Start, topic_name};
+use geminga_proto::v1::{SubscriptionSettings, SubscriptionType};
 use geminga_rocketmq::{SERVICE_NAME, pb};
-use tokio::time::timeout;
+use tokio::{task::coop::unconstrained, time::timeout};
 use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
@@ -58,6 +61,41 @@ async fn messages_that_are_sent_to_many_topics_together_take_2_task_polls_each()
     }
     println!("{least:.2} polls");
     assert!(least > 0.0 && least <= 2.0, "{least:.2} polls");
+}
+
+/// A machine that falls behind puts more messages into a delivery, and so counts less.
+#[tokio::test]
+async fn a_delayed_message_in_random_order_takes_2_allocations() {
+    const MESSAGES: u64 = 60_000;
+    const SPREAD_MS: u64 = 2_000;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok(&["topic", "create", "t", "--segments", "1"]);
+    let client = Client::builder().server(&server.server).build().await.expect("it connects");
+    let batching = Batching { linger: TIMEOUT, ..Batching::default() };
+    let producer = client.producer("t").batching(batching).build().await.expect("a producer");
+    let first_ms = UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64 + 3_000;
+    for number in 0..MESSAGES {
+        let due_ms = first_ms + number.wrapping_mul(0x9e37_79b9) % SPREAD_MS;
+        let message = Message::new(vec![7; 8]).with_deliver_at_ms(due_ms);
+        // The producer's task gets no turn meanwhile, so that the batches are full.
+        drop(unconstrained(producer.send(message)).await.expect("queued"));
+    }
+    producer.flush().await.expect("stored");
+    let r#type = SubscriptionType::Shared.into();
+    let shared = SubscriptionSettings { r#type, ..SubscriptionSettings::default() };
+    let consumer = client.consumer("t", "worker").start(Start::Earliest).settings(shared);
+    let [first, before] = [(); 2].map(|()| metric(&server.metrics(), ALLOCATIONS));
+    let mut consumer = consumer.prefetch().build().await.expect("a consumer");
+    for _ in 0..MESSAGES {
+        let received = timeout(TIMEOUT, consumer.next()).await.expect("in time");
+        drop(received.expect("a message").expect("no error").accept());
+    }
+    consumer.close().await.expect("settled");
+    let after = metric(&server.metrics(), ALLOCATIONS);
+    let allocations = (after - before - (before - first)) / MESSAGES as f64;
+    println!("{allocations:.2} allocations");
+    assert!(allocations > 0.0 && allocations <= 2.0, "{allocations:.2} allocations");
 }
 
 #[tokio::test]

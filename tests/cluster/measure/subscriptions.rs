@@ -428,7 +428,8 @@ async fn queue_backlog() {
     }
 }
 
-/// A million deliver-at messages: memory while they wait, time to know all of them again after kill -9, none early.
+/// A million deliver-at messages: memory while they wait, time to know all of them again after kill -9, none early. They come due
+/// within `SPREAD_S`.
 #[tokio::test(flavor = "multi_thread")]
 async fn timers() {
     let count = number("COUNT", 1_000_000);
@@ -436,7 +437,8 @@ async fn timers() {
     let client = server.client().await;
     let name = topic_name("later").expect("a name");
     client.admin().create_topic(&name, 1).await.expect("created");
-    let (first, spread) = (now_ms() + number("AFTER_S", 90) * 1_000, 30_000);
+    let first = now_ms() + number("AFTER_S", 90) * 1_000;
+    let spread = number("SPREAD_S", 30) * 1_000;
     let mut random = SmallRng::seed_from_u64(5);
     let due = (0..count).map(|_| first + random.random_range(0..spread));
     let later = due.map(|due| Message::new(due.to_string()).with_deliver_at_ms(due));
