@@ -545,7 +545,9 @@ impl Cursor {
     fn note_commit(&mut self, commit: Option<&Commit>) {
         if let Some(commit) = commit {
             let fence = commit.fence.max(self.commit_fence());
-            self.commit = Some(Commit { left_at: self.marks.next(), fence, ..commit.clone() });
+            let mut metadata = self.commit.take().map(|old| old.metadata).unwrap_or_default();
+            metadata.clone_from(&commit.metadata);
+            self.commit = Some(Commit { left_at: self.marks.next(), fence, metadata, ..*commit });
         }
     }
 

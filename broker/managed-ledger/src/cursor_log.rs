@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use geminga_proto::{
     due_index::DueBlock,
     ids::{Offset, SubscriptionId},
@@ -12,7 +12,10 @@ use geminga_proto::{
         SnapshotEnd, cursor_record::Record,
     },
 };
-use prost::Message;
+use prost::{
+    Message,
+    encoding::{WireType, encode_key, encode_varint},
+};
 
 use crate::{
     cursor::{self, Cursor},
@@ -71,6 +74,52 @@ pub(crate) enum LogError {
 pub(crate) fn encode(records: Vec<Record>) -> Bytes {
     let records = records.into_iter().map(|record| CursorRecord { record: Some(record) }).collect();
     CursorLogEntry { format: FORMAT, records }.encode_to_vec().into()
+}
+
+/// Writes the same bytes as [`encode`], record by record. A small entry needs no allocation once the one before it was dropped.
+#[derive(Debug, Default)]
+pub(crate) struct EntryEncoder(BytesMut);
+
+impl EntryEncoder {
+    /// The fields of [`CursorLogEntry`].
+    const FORMAT_FIELD: u32 = 1;
+    const RECORDS_FIELD: u32 = 2;
+    /// At least the bytes of the format, and of a record's key and length.
+    const FRAMING_BYTES: usize = 16;
+    /// The buffer of a larger entry is not used again.
+    const REUSED_BYTES_MAX: usize = 256;
+
+    pub(crate) fn push(&mut self, record: &Record) {
+        let length = record.encoded_len();
+        self.0.reserve(Self::FRAMING_BYTES + length);
+        self.begin();
+        encode_key(Self::RECORDS_FIELD, WireType::LengthDelimited, &mut self.0);
+        encode_varint(length as u64, &mut self.0);
+        record.encode(&mut self.0);
+    }
+
+    /// The size of the entry so far; 0 without a record.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the entry, and begins the next one.
+    pub(crate) fn finish(&mut self) -> Bytes {
+        self.begin();
+        if self.0.len() <= Self::REUSED_BYTES_MAX {
+            self.0.split().freeze()
+        } else {
+            // The buffer may have grown beyond the entry, for whose length alone the writer is charged.
+            Bytes::copy_from_slice(&std::mem::take(&mut self.0))
+        }
+    }
+
+    fn begin(&mut self) {
+        if self.0.is_empty() {
+            encode_key(Self::FORMAT_FIELD, WireType::Varint, &mut self.0);
+            encode_varint(u64::from(FORMAT), &mut self.0);
+        }
+    }
 }
 
 fn decode(entry: &[u8]) -> Result<Vec<Record>, LogError> {
@@ -244,6 +293,27 @@ mod tests {
 
     fn acked(subscription: u64, up_to: u64) -> Bytes {
         encode(vec![Record::Acked(Acked { subscription, up_to: Some(up_to), ..Acked::default() })])
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn an_encoder_writes_each_entry_as_it_is_encoded_whole(
+            entries in proptest::collection::vec(proptest::collection::vec(0..300_u64, 0..4), 1..6),
+        ) {
+            let record = |subscription: u64| {
+                let ranges = (0..subscription).collect();
+                Record::Acked(Acked { subscription, ranges, ..Acked::default() })
+            };
+            let (mut encoder, mut written, mut expected) =
+                (EntryEncoder::default(), Vec::new(), Vec::new());
+            for sizes in entries {
+                let records: Vec<Record> = sizes.into_iter().map(record).collect();
+                records.iter().for_each(|record| encoder.push(record));
+                written.push(encoder.finish());
+                expected.push(encode(records));
+            }
+            proptest::prop_assert_eq!(written, expected);
+        }
     }
 
     fn two_cursors() -> LogState {

@@ -20,7 +20,7 @@ use self::groups::{Group, UnsentSnapshot};
 use super::{CursorChange, Shared, lane::Lane, publishing::Answer};
 use crate::{
     cursor::{Bounds, Cursor, CursorError, Decided, LOST_DECISIONS},
-    cursor_log::LogState,
+    cursor_log::{EntryEncoder, LogState},
     due_blocks::UNSAVED_BLOCKS_MAX,
     error::SettleError,
     recalls,
@@ -65,6 +65,9 @@ pub(super) struct Settling {
     /// The cursor log. Its ledgers are opened and closed by the owner; what goes into it is decided here.
     pub(super) lane: Lane<Group>,
     waiting: VecDeque<Waiting>,
+    encoder: EntryEncoder,
+    /// The emptied list of an earlier group with one change.
+    spare_changes: Vec<Waiting>,
     queued: BTreeMap<SubscriptionId, Queued>,
     /// Runs of leases that are on their way.
     queued_leases: usize,
@@ -134,6 +137,8 @@ impl Settling {
             shared,
             lane: Lane::new(),
             waiting: VecDeque::new(),
+            encoder: EntryEncoder::default(),
+            spare_changes: Vec::new(),
             queued: BTreeMap::new(),
             queued_leases: 0,
             lease_records: 0,

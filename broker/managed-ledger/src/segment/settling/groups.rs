@@ -125,9 +125,10 @@ impl Settling {
             let changed = due_blocks::records(index.take_unsaved(RECORD_BLOCKS_MAX));
             records.extend(changed.map(Record::DueBlocks));
         }
-        let changes = self.take_changes(&mut records);
+        records.iter().for_each(|record| self.encoder.push(record));
+        let changes = self.take_changes();
         if !records.is_empty() || !changes.is_empty() {
-            let entry = cursor_log::encode(records);
+            let entry = self.encoder.finish();
             self.lane.push(Group::Changes { entry, changes, dedup: replay_from });
         }
         replay_from.is_some()
@@ -164,19 +165,18 @@ impl Settling {
         }
     }
 
-    /// The changes of the next entry. Everything before them is applied, so it is known here which cursors there are, and in
-    /// which reset epoch each is.
-    fn take_changes(&mut self, records: &mut Vec<Record>) -> Vec<Waiting> {
-        let cursors = self.shared.cursors.lock();
+    /// The changes of the next entry, whose records go to the encoder. Everything before them is applied, so it is known here which
+    /// cursors there are, and in which reset epoch each is.
+    fn take_changes(&mut self) -> Vec<Waiting> {
+        let (cursors, entry) = (self.shared.cursors.lock(), &mut self.encoder);
+        // Both have only the differences from `cursors`.
         let mut exists: BTreeMap<SubscriptionId, bool> = BTreeMap::new();
         let mut epochs: BTreeMap<SubscriptionId, u64> = BTreeMap::new();
-        let mut changes = Vec::with_capacity(self.waiting.len());
-        records.reserve_exact(self.waiting.len());
-        let mut bytes = records.iter().map(Record::encoded_len).sum::<usize>();
-        while bytes < GROUP_BYTES
+        let mut changes = std::mem::take(&mut self.spare_changes);
+        changes.reserve_exact(self.waiting.len());
+        while entry.bytes() < GROUP_BYTES
             && let Some(mut waiting) = self.waiting.pop_front()
         {
-            let before = records.len();
             self.lease_records -= usize::from(waiting.is_droppable());
             match &mut waiting.change {
                 Resolved::Create(id, cursor) => {
@@ -184,26 +184,28 @@ impl Settling {
                         exists.insert(*id, true).unwrap_or_else(|| cursors.contains_key(id));
                     if !there {
                         epochs.insert(*id, cursor.reset_epoch());
-                        records.extend(cursor.encode(*id));
+                        for record in cursor.encode(*id) {
+                            entry.push(&record);
+                        }
                     }
                 }
                 Resolved::Remove(id) => {
-                    let there =
-                        exists.insert(*id, false).unwrap_or_else(|| cursors.contains_key(id));
-                    records
-                        .extend(there.then_some(Record::Removed(Removed { subscription: id.0 })));
+                    if exists.insert(*id, false).unwrap_or_else(|| cursors.contains_key(id)) {
+                        entry.push(&Record::Removed(Removed { subscription: id.0 }));
+                    }
                 }
                 Resolved::Record(id, decided) => {
-                    let epoch = epochs
-                        .entry(*id)
-                        .or_insert_with(|| cursors.get(id).map_or(0, Cursor::reset_epoch));
-                    *epoch = cursor::stamp(&mut decided.record, *epoch);
-                    records.push(decided.record.clone());
+                    let durable = || cursors.get(id).map_or(0, Cursor::reset_epoch);
+                    let before = epochs.get(id).copied().unwrap_or_else(durable);
+                    let after = cursor::stamp(&mut decided.record, before);
+                    if after != before {
+                        epochs.insert(*id, after);
+                    }
+                    entry.push(&decided.record);
                 }
-                Resolved::Recall(record) => records.push(Record::Recalled(record.clone())),
+                Resolved::Recall(record) => entry.push(&Record::Recalled(record.clone())),
                 Resolved::Replaced => {}
             }
-            bytes += records[before..].iter().map(Record::encoded_len).sum::<usize>();
             changes.push(waiting);
         }
         changes
@@ -256,9 +258,9 @@ impl Settling {
     }
 
     /// A change is visible and answered only after its record is acknowledged (C3). A recall is visible earlier (L12).
-    fn apply_changes(&mut self, changes: Vec<Waiting>, applied: &mut Applied) {
+    fn apply_changes(&mut self, mut changes: Vec<Waiting>, applied: &mut Applied) {
         let mut has_outcomes = false;
-        for Waiting { change, answer } in changes {
+        for Waiting { change, answer } in changes.drain(..) {
             let result = match change {
                 Resolved::Create(id, cursor) => {
                     let mut cursors = self.shared.cursors.lock();
@@ -303,6 +305,9 @@ impl Settling {
             if let Some(answer) = answer {
                 let _ = answer.send(result);
             }
+        }
+        if changes.capacity() == 1 {
+            self.spare_changes = changes;
         }
         if has_outcomes {
             self.shared.announce_end();
