@@ -91,6 +91,7 @@ async fn performed(
             ownership.managed().prepare(Instant::now() + PREPARE_MAX).await;
         },
         Tail => geminga_standby::tails::serve(&features.standby, id, call).await?,
+        CommitForward => geminga_subscriptions::commit_forward_here(&features.subscriptions, id.topic, call).await?,
         Take => ownership.take(id),
         Unload => ownership.unload(id).await?,
         Transaction => Box::pin(geminga_transactions::serve(&features.transactions, id, call)).await?,

@@ -183,6 +183,8 @@ features! {
     AmqpLimits = 18,
     /// Every owner serves `Messages.Read`. An older one would ignore its filter, and read the log instead of the compacted view.
     ReadCalls = 18,
+    /// Every owner takes a group's offsets for many segments in one request.
+    DirectCommits = 18,
 }
 
 #[cfg(test)]

@@ -135,10 +135,7 @@ fn a_batch_among_a_hundred_takes_12_allocations_and_no_task_poll_or_global_lock_
     const LOCKS: &str = "geminga_process_global_locks_total";
     const REQUESTS: i32 = 40;
     let data = tempfile::tempdir().expect("a temporary directory");
-    let server = start(data.path(), "127.0.0.1:0");
-    server.ok(&["topic", "create", "t", "--segments", &PARTITIONS.to_string()]);
-    let mut stream = TcpStream::connect(server.kafka.as_ref().expect("named")).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
+    let (server, mut stream) = with_topic(data.path());
     (0..10).for_each(|sequence| produce(&mut stream, sequence));
     let (first, before) = (server.metrics(), server.metrics());
     (10..10 + REQUESTS).for_each(|sequence| produce(&mut stream, sequence));
@@ -150,4 +147,68 @@ fn a_batch_among_a_hundred_takes_12_allocations_and_no_task_poll_or_global_lock_
         println!("{name}: {count:.2}");
         assert!(count <= most, "{name}: {count:.2} for each batch");
     }
+}
+
+/// Commits this offset of the group `g` for each partition of the topic `t`, with metadata as franz-go does. Returns whether all are stored.
+fn commit(stream: &mut TcpStream, offset: i32) -> bool {
+    // OffsetCommit, version 2, correlation id 7, no client id, the group, no generation, no member.
+    let mut request: Vec<u8> = vec![0, 8, 0, 2, 0, 0, 0, 7, 0xff, 0xff, 0, 1, b'g'];
+    request.put_i32(-1);
+    request.put_i16(0);
+    request.put_i64(-1);
+    request.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
+    request.put_i32(PARTITIONS);
+    for index in 0..PARTITIONS {
+        request.put_i32(index);
+        request.put_i64(offset.into());
+        request.put_slice(b"\0\x06member");
+    }
+    let answer = exchange(stream, &request);
+    answer[15..].chunks(6).all(|partition| partition[4..] == [0, 0])
+}
+
+/// Sends a request, and returns the answer from its correlation id on.
+fn exchange(stream: &mut TcpStream, request: &[u8]) -> Vec<u8> {
+    let mut length = (request.len() as u32).to_be_bytes();
+    stream.write_all(&[&length[..], request].concat()).expect("writable");
+    stream.read_exact(&mut length).expect("an answer");
+    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut answer).expect("an answer");
+    answer
+}
+
+/// A standalone whose topic `t` has 100 partitions, and a connection to it.
+fn with_topic(data: &Path) -> (Standalone, TcpStream) {
+    let server = start(data, "127.0.0.1:0");
+    server.ok(&["topic", "create", "t", "--segments", &PARTITIONS.to_string()]);
+    let stream = TcpStream::connect(server.kafka.as_ref().expect("named")).expect("it listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
+    (server, stream)
+}
+
+/// The allocations of the whole process during `work`, so also those of its bookie.
+fn allocations_of(server: &Standalone, work: impl FnOnce()) -> f64 {
+    let [first, before] = [(); 2].map(|()| metric(&server.metrics(), ALLOCATIONS));
+    work();
+    metric(&server.metrics(), ALLOCATIONS) - before - (before - first)
+}
+
+#[test]
+fn a_commit_of_a_hundred_offsets_takes_1000_allocations() {
+    const COMMITS: i32 = 40;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let (server, mut stream) = with_topic(data.path());
+    (0..10 + COMMITS).for_each(|sequence| produce(&mut stream, sequence));
+    // The first commits find the coordinator loading, and create the subscription.
+    let began = std::time::Instant::now();
+    while !commit(&mut stream, 0) {
+        assert!(began.elapsed() < TIMEOUT, "no commit is stored");
+    }
+    assert!((1..10).all(|offset| commit(&mut stream, offset)));
+    let total = allocations_of(&server, || {
+        assert!((10..10 + COMMITS).all(|offset| commit(&mut stream, offset)));
+    });
+    let count = total / f64::from(COMMITS);
+    println!("{count:.0} allocations");
+    assert!(count > 0.0 && count <= 1_000.0, "{count:.0} allocations for each commit");
 }

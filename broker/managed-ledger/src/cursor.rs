@@ -609,6 +609,13 @@ impl Cursor {
         self.commit.as_ref().is_some_and(stands)
     }
 
+    /// Whether it is at an external consumer's commit, and has nothing of a native consumer or a transaction.
+    pub(crate) fn has_only_commits(&self) -> bool {
+        self.is_at_commit()
+            && self.runs() + self.redelivery.lease_runs() + self.pending_acks.runs() == 0
+            && self.pending_acks.commit_targets().next().is_none()
+    }
+
     /// Whether an external consumer has no offset here, and nobody else has placed or moved the cursor.
     pub(crate) fn has_no_offset(&self) -> bool {
         self.is_at_commit()

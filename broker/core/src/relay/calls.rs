@@ -55,6 +55,7 @@ owner_calls! {
     field {
         CancelDelayed(CancelDelayed) => u64 = cancelled;
         CheckRetention(CheckRetention) => admin::TopicRetention = retention.unwrap_or_default();
+        CommitForward(CommitForward) => Vec<bool> = stored_offsets;
         CountDue(CountDue) => u64 = due_messages;
         CountWaiting(CountWaiting) => Option<internal::Waiting> = waiting;
         Describe(Describe) => Option<admin::SegmentState> = state;

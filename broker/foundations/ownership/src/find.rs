@@ -70,6 +70,11 @@ impl Ownership {
         found
     }
 
+    /// A number for each segment, which is the same for those that seem to have the same owner.
+    pub fn number_owners(&self, ids: &[SegmentId]) -> Vec<usize> {
+        self.inner.members.number_owners(ids.iter().map(|id| self.bundle(*id)))
+    }
+
     /// The addresses of the other brokers that own these bundles, without those that move from or to this one or whose owner may have
     /// crashed. Its locks are taken once for all of them, or for each owner.
     pub fn settled_owners(&self, mut bundles: BTreeSet<Bundle>) -> BTreeMap<Bundle, String> {

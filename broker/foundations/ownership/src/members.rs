@@ -197,6 +197,19 @@ impl MembershipCache {
         bundles.into_iter().filter_map(claim).collect()
     }
 
+    /// A number for each bundle, which is the same for those that one broker claims, and for those without a claim.
+    pub(crate) fn number_owners(&self, bundles: impl Iterator<Item = Bundle>) -> Vec<usize> {
+        let store_watch = self.store_watch.read();
+        let mut numbers: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        let mut numbered = Vec::with_capacity(bundles.size_hint().0);
+        for bundle in bundles {
+            let broker = store_watch.claims.get(&bundle).map(|claim| claim.broker.as_str());
+            let next = numbers.len();
+            numbered.push(*numbers.entry(broker).or_insert(next));
+        }
+        numbered
+    }
+
     /// The claim of another registered broker on this bundle.
     pub(crate) fn claim_of_other(&self, bundle: Bundle) -> Option<CachedClaim> {
         self.store_watch.read().claim_of_other(bundle, &self.me.1)

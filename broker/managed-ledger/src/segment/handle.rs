@@ -241,6 +241,15 @@ impl ManagedLedger {
         self.shared.cursors.lock().get(&subscription).map_or(0, Cursor::commit_fence)
     }
 
+    /// The durable position and fence of a cursor that has only the commits of an external consumer: no holes, leases, retries or
+    /// pending acks.
+    #[must_use]
+    pub fn plain_cursor(&self, subscription: SubscriptionId) -> Option<(Offset, u64)> {
+        let cursors = self.shared.cursors.lock();
+        let cursor = cursors.get(&subscription).filter(|cursor| cursor.has_only_commits())?;
+        Some((cursor.mark_delete_next(), cursor.commit_fence()))
+    }
+
     /// Whether an external consumer has committed an offset, whatever moved the cursor since.
     #[must_use]
     pub fn has_commit(&self, subscription: SubscriptionId) -> bool {

@@ -100,14 +100,25 @@ pub async fn commit_here(
     let command = |answer| DispatcherCommand::Commit(Box::new(commit), answer);
     let deadline = shared.core.config.limits.unary_deadline;
     let mark_delete_next = calls::ask(shared, segment, &subscription, command, deadline).await?;
-    // A successor may have stored another offset. Only the store or a write shows that there is none (C7).
-    if ledger.unchanged_commits() != unchanged
-        && !(shared.core.ownership.owns_after(segment.id(), lease_reads).await && segment.serves())
-    {
-        let written = ledger.settle(subscription.id, Settlement::Accept(Vec::new())).await;
-        written.map_err(|error| storage_errors::of_settle(&error))?;
+    if ledger.unchanged_commits() != unchanged {
+        confirm_unchanged(&shared.core, segment, subscription.id, lease_reads).await?;
     }
     Ok(CommitReply { is_stored: true, mark_delete_next })
+}
+
+/// A successor may have stored another offset. Only the store or a write shows that there is none (C7). `lease_reads` is from before the
+/// commit.
+pub(super) async fn confirm_unchanged(
+    shared: &SharedContext,
+    segment: &Segment,
+    id: SubscriptionId,
+    lease_reads: u64,
+) -> Result<(), Refusal> {
+    if !(shared.ownership.owns_after(segment.id(), lease_reads).await && segment.serves()) {
+        let written = segment.ledger().settle(id, Settlement::Accept(Vec::new())).await;
+        written.map_err(|error| storage_errors::of_settle(&error))?;
+    }
+    Ok(())
 }
 
 async fn log_stamp(

@@ -24,7 +24,8 @@
 //! - `barrier`: the calls between the child of a split and its parent;
 //! - `unused`: subscriptions that change their type, or are deleted, when they have no consumers;
 //! - `coverage`: subscriptions on only some segments; `takeover`: a native consumer's start where a group has no offset;
-//! - `commits`: the offsets of external consumers; `log_read`: their reads through any broker; `leased_pull`: pulls that return stored batches;
+//! - `commits`: the offsets of external consumers; `direct_commits`: those that need no dispatcher;
+//!   `log_read`: their reads through any broker; `leased_pull`: pulls that return stored batches;
 //! - `scheduled`: publishes scheduled messages when they are due;
 //! - `delay_topic`: the topic in which the messages of a delaying exchange wait;
 //! - `by_offset`: the checks and acks of half messages; `recall`: withdraws a delayed message from all subscriptions.
@@ -45,6 +46,7 @@ mod dead_letter_topic;
 mod dead_letters;
 mod delay_topic;
 mod delayed;
+mod direct_commits;
 mod due;
 pub mod durable;
 mod forwarder;
@@ -125,6 +127,7 @@ pub use self::{
     },
     dead_letters::decided as dead_letters,
     delayed::{cancel_delayed, cancel_delayed_here, list_delayed, list_delayed_here},
+    direct_commits::{FORWARD_OFFSETS_MAX, commit_forward_here, may_commit_directly},
     due::{count_due, count_due_here},
     forwarder::{ForwardVerdict, ForwardedKind, MessageForwarder, QueueWriter},
     inboxes::publish_anywhere,

@@ -124,6 +124,29 @@ async fn a_commit_is_one_call_for_each_owner_and_writes_only_the_offsets_that_ch
 }
 
 #[tokio::test]
+async fn commits_that_move_back_go_through_a_dispatcher_and_later_ones_are_direct_again() {
+    let (pair, mut wire) = start().await;
+    for topic in TOPICS {
+        wire.produce(topic, 0, plain(&["a", "b", "c"])).await;
+    }
+    for base in [3, 1, 2] {
+        commit_all(&mut wire, base).await;
+        assert_eq!(fetch_all(&mut wire).await, offsets_from(base));
+    }
+    let mut twice = committing(3);
+    let back = CommitPartition { partition_index: 0, committed_offset: 0, ..Default::default() };
+    twice.topics[0].partitions.insert(0, back);
+    assert_eq!(codes(wire.ask(twice).await.topics), [Code::NONE; 101]);
+    eventually("a commit is one call", async || {
+        let before = pair.cluster.metric(CALLS);
+        commit_all(&mut Wire::to(pair.cluster.broker()).await, 4).await;
+        pair.cluster.metric(CALLS) == before + 1
+    })
+    .await;
+    assert_eq!(fetch_all(&mut wire).await, offsets_from(4));
+}
+
+#[tokio::test]
 async fn the_first_commit_of_a_group_adds_one_call_for_each_topic_and_owner() {
     let (pair, mut wire) = start().await;
     let before = pair.cluster.metric(CALLS);

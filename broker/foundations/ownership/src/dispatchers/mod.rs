@@ -134,6 +134,20 @@ pub struct CommitCommand {
     pub only_forward: bool,
 }
 
+/// A commit that went to the segment while no dispatcher ran. It may not be durable yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DirectCommit {
+    pub offset: u64,
+    pub fence: u64,
+}
+
+impl DirectCommit {
+    /// Whether it neither moves back from the earlier one, nor is outdated by it.
+    pub fn follows(self, earlier: Self) -> bool {
+        self.offset >= earlier.offset && self.fence >= earlier.fence
+    }
+}
+
 /// Asks for a page of the messages that wait for a time.
 #[derive(Clone, Debug)]
 pub struct DelayedQuery {
@@ -272,6 +286,8 @@ pub struct Dispatchers {
     removed: Arc<Mutex<BTreeMap<SubscriptionId, RemovedCounts>>>,
     delivered: Arc<Mutex<BTreeMap<SubscriptionId, TrafficMeter>>>,
     seeks: Arc<Mutex<BTreeMap<SubscriptionId, u8>>>,
+    /// The last one of each subscription, until a dispatcher sends a later commit. It is locked after `entries`.
+    direct_commits: Arc<Mutex<BTreeMap<SubscriptionId, DirectCommit>>>,
     /// On segment 0. The deletion of an unused subscription holds it from its check until the subscription is marked, and uses share
     /// it. So a use either prevents the deletion, or finds the subscription among the `marked`.
     decision: Arc<RwLock<()>>,
@@ -338,6 +354,32 @@ impl Dispatchers {
             Entry { name, kind, commands: entered, settings, seen, deleted },
         );
         Ok(commands)
+    }
+
+    /// Calls `send` if no dispatcher runs, and the commit follows the last such one. No dispatcher starts meanwhile.
+    pub fn commit_directly<T>(
+        &self,
+        id: SubscriptionId,
+        commit: DirectCommit,
+        send: impl FnOnce() -> Option<T>,
+    ) -> Option<T> {
+        let entries = self.entries.lock();
+        if entries.contains_key(&id) || !commit.follows(self.direct_commit(id)) {
+            return None;
+        }
+        let sent = send()?;
+        self.direct_commits.lock().insert(id, commit);
+        Some(sent)
+    }
+
+    /// The last commit that no dispatcher has sent; zeros without one.
+    pub fn direct_commit(&self, id: SubscriptionId) -> DirectCommit {
+        self.direct_commits.lock().get(&id).copied().unwrap_or_default()
+    }
+
+    /// For a dispatcher that sends a later commit, and so runs until the direct one has an outcome.
+    pub fn forget_direct_commit(&self, id: SubscriptionId) {
+        self.direct_commits.lock().remove(&id);
     }
 
     /// Removes an idle dispatcher, unless a command has arrived meanwhile.
@@ -570,6 +612,7 @@ impl Dispatchers {
         self.delivered.lock().remove(&id);
         self.seeks.lock().remove(&id);
         self.marked.lock().remove(&id);
+        self.forget_direct_commit(id);
         if let Some(entry) = self.entries.lock().remove(&id) {
             entry.deleted.cancel();
         }
@@ -609,6 +652,17 @@ pub fn deleted() -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_direct_commit_goes_neither_back_nor_behind_a_later_generation() {
+        let (all, id) = (Dispatchers::default(), SubscriptionId(1));
+        let is_sent = |(offset, fence): (u64, u64)| {
+            all.commit_directly(id, DirectCommit { offset, fence }, || Some(())).is_some()
+        };
+        let sent = [(5, 2), (5, 2), (4, 3), (6, 1), (6, 3)].map(is_sent);
+        assert_eq!(sent, [true, true, false, false, true]);
+        assert_eq!(all.direct_commit(id), DirectCommit { offset: 6, fence: 3 });
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_subscription_is_not_idle_for_the_time_in_which_a_group_member_read_it() {

@@ -3,6 +3,7 @@
 
 mod expiry;
 pub(crate) mod external;
+mod forward;
 mod group_log;
 
 use std::time::Duration;
@@ -131,18 +132,27 @@ impl ConsumerGroups {
         if let Err(refusal) = self.core.require(feature).await {
             return vec![Err(refusal); commits.len()];
         }
-        let mut results = Vec::with_capacity(commits.len());
-        for some in commits.chunks(REQUESTS_AT_ONCE) {
+        let mut left: Vec<usize> = (0..commits.len()).collect();
+        if matches!(kind, CommitKind::Plain) {
+            let are_stored = self.commit_forward(session, commits).await;
+            left.retain(|place| !are_stored[*place]);
+        }
+        let mut results = vec![Ok(CommitOutcome::Stored); commits.len()];
+        for some in left.chunks(REQUESTS_AT_ONCE) {
             let calls = self.authorized(
                 session,
                 Action::Consume,
-                some.iter().map(|(of, commit)| (*of, self.commit_call(session, of, commit, kind))),
+                some.iter().map(|place| {
+                    let (of, commit) = &commits[*place];
+                    (*of, self.commit_call(session, of, commit, kind))
+                }),
             );
-            for reply in relay::ask_all(&self.core, calls, None).await {
-                results.push(reply.map(|reply| match is_pending && !reply.is_stored {
+            let replies = relay::ask_all(&self.core, calls, None).await;
+            for (place, reply) in some.iter().zip(replies) {
+                results[*place] = reply.map(|reply| match is_pending && !reply.is_stored {
                     true => CommitOutcome::NeedsConfirmation,
                     false => CommitOutcome::Stored,
-                }));
+                });
             }
         }
         results

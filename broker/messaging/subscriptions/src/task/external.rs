@@ -20,7 +20,7 @@ use geminga_proto::{
 use tokio::time::{Instant, sleep};
 
 use super::{DispatcherTask, Done, carry_out::AnswerTo};
-use crate::commits::skip_messages_for_others;
+use crate::{commits::skip_messages_for_others, direct_commits::may_commit_directly};
 
 const ADOPT_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -37,13 +37,23 @@ pub(super) struct Commits {
     subscription: Subscription,
     /// The store may say that an external consumer uses the subscription.
     pub(super) is_of_group: bool,
+    /// The next commit will need no dispatcher, so this one ends as soon as it is idle.
+    pub(super) may_go_direct: bool,
 }
 
 impl Commits {
     pub(super) fn new(subscription: &Subscription) -> Self {
         let is_of_group = subscription.group_seen_at_ms.is_some() || subscription.used_by_group;
         let subscription = subscription.clone();
-        Self { back: BTreeMap::new(), last: 0, fence: 0, pending: 0, subscription, is_of_group }
+        Self {
+            back: BTreeMap::new(),
+            last: 0,
+            fence: 0,
+            pending: 0,
+            subscription,
+            is_of_group,
+            may_go_direct: false,
+        }
     }
 
     /// The settlement to write for a record of the dispatcher, if that record is a commit.
@@ -73,7 +83,9 @@ impl DispatcherTask {
             let message = format!("offset {} is beyond the segment's end, {end}", commit.offset);
             return drop(answer.send(Err(Refusal::request(message))));
         }
-        let fence = self.commits.fence.max(self.segment.ledger().commit_fence(self.id));
+        let direct = self.segment.dispatchers().direct_commit(self.id);
+        let fence = self.segment.ledger().commit_fence(self.id);
+        let fence = fence.max(self.commits.fence).max(direct.fence);
         // A coordinator before feature level 11 sends no fence.
         if (1..fence).contains(&commit.fence) {
             let message = format!(
@@ -84,6 +96,15 @@ impl DispatcherTask {
         }
         (self.commits.fence, self.commits.is_of_group) = (fence.max(commit.fence), true);
         let (ledger, to) = (self.segment.ledger(), AnswerTo::Call(answer, Instant::now()));
+        let on_its_way =
+            direct.offset.max(if self.records.is_empty() { 0 } else { self.commits.last });
+        self.commits.last = on_its_way;
+        self.segment.dispatchers().forget_direct_commit(self.id);
+        // Commits without a fence are of consumers that never send direct ones.
+        self.commits.may_go_direct = txn.is_none()
+            && commit.fence > 0
+            && may_commit_directly(&self.shared.core, &self.commits.subscription, &commit)
+            && ledger.plain_cursor(self.id).is_some();
         skip_messages_for_others(ledger, self.id, &mut commit);
         if let Some(txn) = txn {
             self.commits.pending += 1;
@@ -95,7 +116,6 @@ impl DispatcherTask {
         }
         if let Some(offset) = moves_to.or(u64::try_from(commit.offset).ok()) {
             let offset = offset.min(ledger.next_offset().0).max(ledger.first_offset_with_view().0);
-            let on_its_way = if self.records.is_empty() { 0 } else { self.commits.last };
             self.commits.last = offset;
             let reached = on_its_way.max(ledger.mark_delete_next(self.id).map_or(0, |next| next.0));
             if only_forward {
@@ -159,6 +179,7 @@ impl DispatcherTask {
 
     /// A native consumer uses the subscription: from now on it does not expire, and a group's tools cannot delete it.
     pub(super) fn adopt(&mut self) {
+        self.commits.may_go_direct = false;
         self.segment.ledger().set_external(self.id, false);
         self.segment.ledger().set_share_group(self.id, false);
         if !std::mem::take(&mut self.commits.is_of_group) {

@@ -644,6 +644,7 @@ impl DispatcherTask {
             return false;
         }
         *self.idle_since.get_or_insert(self.now) + IDLE_MAX <= self.now
+            || self.commits.may_go_direct
     }
 
     fn is_deserted(&self) -> bool {

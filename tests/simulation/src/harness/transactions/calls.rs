@@ -439,7 +439,7 @@ impl Unary {
         let request = request.map(|mut request| request.batch.pop().unwrap_or(request));
         let segment = request.as_ref().map(|request| (request.topic, request.segment));
         let verb = request.and_then(|request| request.verb);
-        let commits_offset = matches!(verb, Some(Verb::CommitOffset(_)));
+        let commits_offset = matches!(verb, Some(Verb::CommitOffset(_) | Verb::CommitForward(_)));
         let asks_parent = matches!(verb, Some(Verb::AwaitCut(_)));
         let call = match verb {
             Some(Verb::Transaction(transaction)) => transaction.call,
