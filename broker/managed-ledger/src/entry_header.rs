@@ -5,12 +5,15 @@
 //! | version | header length u32le | EntryHeader ... | payload ...
 //! ```
 
+mod plain;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use geminga_ledger::entry::{ENTRY_PAYLOAD_BYTES_MAX, Payload};
 use geminga_proto::{Feature, storage::v1::EntryHeader};
 use geminga_runtime::telemetry::TraceContext;
 use prost::Message;
 
+pub(crate) use self::plain::{PlainHeader, is_plain};
 use crate::{newer, newer::Newer};
 
 const VERSION: u8 = 1;

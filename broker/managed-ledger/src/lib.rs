@@ -109,6 +109,7 @@ pub use newer::Newer;
 pub use offload::{ColdStorage, ColdStorageConfig, ColdStorageError, SweepError};
 pub use policy::{BacklogAction, CompactionPolicy, TierPolicy};
 pub use policy_keys::PolicyKeys;
+pub use read::{LogRead, PlainRun};
 pub use recalls::Recalls;
 pub use resources::ManagedLedgersParts;
 pub use segment::{

@@ -10,6 +10,7 @@ mod fetch;
 mod index;
 mod outcomes;
 mod place;
+mod plain;
 mod replay;
 mod runs;
 mod time;
@@ -33,6 +34,7 @@ use parking_lot::Mutex;
 
 pub(crate) use compacted::Wanted;
 pub(crate) use place::Place;
+pub use plain::{LogRead, PlainRun};
 
 use self::{
     index::{Around, LedgerIndex},
@@ -43,6 +45,7 @@ use crate::{
     aborts::Aborts,
     cache::Tail,
     dues::{self, Due},
+    entry_header::HeaderError,
     error::ReadError,
     list::{List, Stage, cut_at, cuts},
     moment::Moment,
@@ -253,6 +256,14 @@ impl View {
 
 fn damaged(ledger: LedgerId, why: impl std::fmt::Display) -> ReadError {
     ReadError::Damaged(format!("ledger {ledger}: {why}"))
+}
+
+/// For a header that was taken as plain, and so cannot fail.
+fn undecodable(error: HeaderError) -> ReadError {
+    match error {
+        HeaderError::Newer(newer) => newer.into(),
+        HeaderError::Damaged(why) => ReadError::Damaged(why),
+    }
 }
 
 /// A data entry as a batch; none for a control entry.

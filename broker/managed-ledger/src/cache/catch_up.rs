@@ -40,8 +40,7 @@ pub(crate) use self::{
     ahead::{ReadAhead, Reservation},
     window::Source,
 };
-use super::{Collected, size};
-use crate::types::StoredBatch;
+use super::{Collected, RunSlice};
 
 /// After this time without a read, a needed run counts as passed, and a passed run or a reader expires.
 const KEPT: Duration = Duration::from_secs(10);
@@ -203,8 +202,8 @@ impl CatchUpCache {
         let ReadNote { from, end, source, has_waited, burst_bytes } = note;
         // A reader with little credit comes back for the rest of a batch.
         let (next, reached) = (read.quota.next, read.quota.next.min(read.quota.until));
-        let bytes: u64 = read.batches.iter().map(|batch| size(batch)).sum();
-        let Some(average) = bytes.checked_div(read.batches.len() as u64) else {
+        let bytes: u64 = read.of_runs().map(|batch| batch.memory).sum();
+        let Some(average) = bytes.checked_div(read.count() as u64) else {
             return Noted::default();
         };
         let (windows, now) = (self.sum(|shard| &shard.windows), Instant::now());
@@ -212,8 +211,8 @@ impl CatchUpCache {
         let ahead = self.shard(log.segment).change(|contents| {
             let reader = contents.take_reader(log, from..next);
             let (position, mut progress) = reader.unwrap_or((next, Default::default()));
-            let old = read.batches.iter().take_while(|batch| batch.end() <= position);
-            let new_bytes = bytes - old.map(|batch| size(batch)).sum::<u64>();
+            let old = read.of_runs().take_while(|batch| batch.end <= position);
+            let new_bytes = bytes - old.map(|batch| batch.memory).sum::<u64>();
             let of_run = contents.before(log, next).and_then(|(_, run)| run.batch_bytes());
             let batch_bytes = of_run.unwrap_or(average);
             let step = Step { source, batch_bytes, bytes, new_bytes, has_waited, burst_bytes };
@@ -307,9 +306,9 @@ impl Shard {
 
 impl Fetching {
     /// Caches the fetched batches, unless they alone exceed the bound.
-    pub(crate) fn done(self, batches: Vec<Arc<StoredBatch>>) {
+    pub(crate) fn done(self, batches: &RunSlice) {
         let (cache, key) = (&self.cache, self.key);
-        if batches.iter().map(|batch| size(batch)).sum::<u64>() <= cache.bytes_max {
+        if batches.memory() <= cache.bytes_max {
             cache.shard(key.0.segment).change(|contents| contents.insert(key, batches));
             cache.evict();
         }

@@ -2,19 +2,21 @@
 //! Each cache has one bound for the whole broker, so readers of old messages evict nothing at the tail.
 
 mod catch_up;
+mod run;
 mod tail;
 mod throttle;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use geminga_proto::ids::Offset;
 
 pub(crate) use self::{
     catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
+    run::{RunBatch, RunSlice, plain_format},
     tail::{Tail, TailCache},
     throttle::Throttle,
 };
-use crate::types::StoredBatch;
+use crate::{entry_header::HeaderError, types::StoredBatch};
 
 /// The memory of a batch beyond its payload and its index.
 const OVERHEAD_BYTES: u64 = 512;
@@ -60,42 +62,84 @@ impl Quota {
 
     /// Counts the next batch if it fits; false if the read ends before it.
     pub(crate) fn take(&mut self, batch: &StoredBatch) -> bool {
-        let bytes = batch.payload.len();
+        self.take_offsets(batch.base_offset..batch.end(), batch.payload.len())
+    }
+
+    fn take_offsets(&mut self, offsets: Range<Offset>, bytes: usize) -> bool {
         let is_too_large = self.has_batch && bytes > self.bytes_left;
-        if self.is_used_up() || batch.base_offset >= self.end || is_too_large {
+        if self.is_used_up() || offsets.start >= self.end || is_too_large {
             (self.bytes_left, self.has_batch) = (0, true);
             return false;
         }
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
-        (self.next, self.has_batch) = (batch.end(), true);
+        (self.next, self.has_batch) = (offsets.end, true);
         true
     }
 }
 
-/// The batches of one read.
+/// The batches of one read: those of runs, and then those of the tail.
 #[derive(Debug)]
 pub(crate) struct Collected {
-    pub(crate) batches: Vec<Arc<StoredBatch>>,
+    /// None of them is empty.
+    runs: Vec<RunSlice>,
+    pub(crate) tail: Vec<Arc<StoredBatch>>,
     pub(crate) quota: Quota,
 }
 
 impl Collected {
     pub(crate) fn new(quota: Quota) -> Self {
-        Self { batches: Vec::new(), quota }
+        Self { runs: Vec::new(), tail: Vec::new(), quota }
     }
 
     /// Takes batches from the next offset on; false if one did not fit.
-    pub(crate) fn extend(&mut self, batches: &[Arc<StoredBatch>]) -> bool {
-        let first = batches.partition_point(|batch| batch.end() <= self.quota.next);
-        let fitting = batches[first..].iter().take_while(|batch| self.quota.take(batch)).count();
-        self.batches.extend_from_slice(&batches[first..first + fitting]);
-        first + fitting == batches.len()
+    pub(crate) fn extend(&mut self, run: &RunSlice) -> bool {
+        let (first, quota) = (run.place_of(self.quota.next), &mut self.quota);
+        let fitting = run[first..].iter().take_while(|batch| {
+            quota.take_offsets(batch.base_offset..batch.end, batch.payload().len())
+        });
+        let end = first + fitting.count();
+        if first < end {
+            self.runs.push(run.part(first..end));
+        }
+        end == run.len()
     }
 
-    /// Whether another batch like the last one would fit.
+    /// Whether another batch like the last one of its runs would fit.
     pub(crate) fn wants_more(&self) -> bool {
-        let fits = |last: &Arc<StoredBatch>| last.payload.len() <= self.quota.bytes_left;
-        !self.quota.is_used_up() && self.batches.last().is_none_or(fits)
+        let fits = |last: &RunBatch| last.payload().len() <= self.quota.bytes_left;
+        !self.quota.is_used_up() && self.of_runs().next_back().is_none_or(fits)
+    }
+
+    /// The batches before those of the tail.
+    pub(crate) fn of_runs(&self) -> impl DoubleEndedIterator<Item = &RunBatch> {
+        self.runs.iter().flat_map(|run| run.iter())
+    }
+
+    /// The number of batches.
+    pub(crate) fn count(&self) -> usize {
+        self.runs.iter().map(|run| run.len()).sum::<usize>() + self.tail.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty() && self.tail.is_empty()
+    }
+
+    /// From the start of the first batch to the end of the last.
+    pub(crate) fn offsets(&self) -> Option<Range<Offset>> {
+        let of_tail = self.tail.iter().map(|batch| batch.base_offset..batch.end());
+        let mut all = self.of_runs().map(|batch| batch.base_offset..batch.end).chain(of_tail);
+        let first = all.next()?;
+        Some(first.start..all.next_back().map_or(first.end, |last| last.end))
+    }
+
+    /// Decodes the headers of plain batches.
+    pub(crate) fn into_batches(self) -> Result<Vec<StoredBatch>, HeaderError> {
+        let mut batches = Vec::with_capacity(self.count());
+        for batch in self.of_runs() {
+            batches.push(batch.to_stored()?);
+        }
+        batches.extend(self.tail.into_iter().map(Arc::unwrap_or_clone));
+        Ok(batches)
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, coop::consume_budget};
 
 use super::{Place, View, fetch::Fetched, index::Around};
 use crate::{
-    cache::{DECODED_BYTES, ReadAhead, Reservation},
+    cache::{DECODED_BYTES, ReadAhead, Reservation, RunSlice},
     cold::format::Row,
     list::Listed,
 };
@@ -154,9 +154,9 @@ impl Pipeline {
             let request = self.requests.pop_front()?;
             let rest = EntryRange { first: entries.last()?.id.next(), last: request.range.last };
             let goes_on = decode(&self.view, &mut fetched, entries).await;
-            let batches = fetched.take();
+            let batches = RunSlice::from(fetched.take());
             self.view.note_fetched(&batches);
-            ahead = ahead.deliver(batches, reservation)?;
+            ahead = ahead.deliver(&batches, reservation)?;
             if !goes_on {
                 return None;
             }
@@ -275,6 +275,7 @@ async fn first_answer(requests: &mut VecDeque<Request>) -> Option<(Vec<Entry>, R
 
 /// False if an entry does not continue the log.
 async fn decode(view: &View, fetched: &mut Fetched, entries: Vec<Entry>) -> bool {
+    fetched.reserve(entries.len());
     for step in entries.chunks(ENTRIES_PER_STEP) {
         if !step.iter().all(|entry| matches!(view.add_entry(fetched, entry), Ok(true))) {
             return false;

@@ -10,9 +10,9 @@ use geminga_proto::ids::Offset;
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{View, fetch::Plan};
+use super::{LogRead, View, fetch::Plan, undecodable};
 use crate::{
-    cache::{Begun, Collected, Fetching, LogKey, Quota, ReadNote, Source, scaled},
+    cache::{Begun, Collected, Fetching, LogKey, Quota, ReadNote, RunSlice, Source, scaled},
     error::ReadError,
     list::Listed,
     types::StoredBatch,
@@ -34,24 +34,46 @@ impl View {
         bytes_max: usize,
         messages_max: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
+        self.collect(from, end, bytes_max, messages_max).await?.into_batches().map_err(undecodable)
+    }
+
+    /// As [`Self::read`]. Nothing is decoded if the batches are plain.
+    pub(crate) async fn read_run(
+        self: &Arc<Self>,
+        from: Offset,
+        end: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> Result<LogRead, ReadError> {
+        LogRead::of(self.collect(from, end, bytes_max, messages_max).await?)
+    }
+
+    async fn collect(
+        self: &Arc<Self>,
+        from: Offset,
+        end: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> Result<Collected, ReadError> {
+        let quota = Quota::new(from, self.before_cut(from, end), bytes_max, messages_max);
+        let mut read = Collected::new(quota);
         if from >= end || messages_max == 0 {
-            return Ok(Vec::new());
+            return Ok(read);
         }
         let first = self.kept_from();
         if from < first {
             return Err(ReadError::Trimmed { first });
         }
         if let Some(gaps) = self.gaps_of_cut(from, end) {
-            return Ok(gaps);
+            read.tail.extend(gaps.into_iter().map(Arc::new));
+            return Ok(read);
         }
-        let end = self.before_cut(from, end);
-        let mut read = Collected::new(Quota::new(from, end, bytes_max, messages_max));
         self.collect_tail(&mut read);
-        if read.batches.is_empty() {
+        if read.is_empty() {
             // Boxed, so that the future of a read at the tail stays small.
             Box::pin(self.catch_up(None, &mut read)).await?;
         }
-        Ok(read.batches.into_iter().map(Arc::unwrap_or_clone).collect())
+        Ok(read)
     }
 
     /// The next batch of a read, if the tail cache has it and `is_wanted` agrees.
@@ -70,7 +92,7 @@ impl View {
 
     fn collect_tail(&self, read: &mut Collected) {
         while let Some(batch) = self.next_at_tail(&mut read.quota, |_| true) {
-            read.batches.push(batch);
+            read.tail.push(batch);
         }
     }
 
@@ -86,10 +108,10 @@ impl View {
         let Quota { next: from, end, bytes_left: bytes_max, .. } = read.quota;
         let (mut waits, mut has_fetched) = (0, false);
         loop {
-            let before = read.batches.len();
+            let before = read.count();
             cache.read(log, read);
-            metrics.catch_up_hits.inc_by((read.batches.len() - before) as u64);
-            if !read.wants_more() || !(read.batches.is_empty() || has_fetched) {
+            metrics.catch_up_hits.inc_by((read.count() - before) as u64);
+            if !read.wants_more() || !(read.is_empty() || has_fetched) {
                 break;
             }
             let Quota { next, until, bytes_left: bytes, .. } = read.quota;
@@ -112,13 +134,13 @@ impl View {
             let plan = Plan { from: next, until: until.min(limit), bytes, end };
             match self.fetch_into_cache(compacted, plan, fetching).await {
                 Ok(batches) if !batches.is_empty() => _ = read.extend(&batches),
-                Err(error) if read.batches.is_empty() => return Err(error),
+                Err(error) if read.is_empty() => return Err(error),
                 // The batches read so far are good; the next read from there gets the error.
                 Ok(_) | Err(_) => break,
             }
             has_fetched = true;
         }
-        metrics.cache_misses.inc_by(read.batches.len() as u64);
+        metrics.cache_misses.inc_by(read.count() as u64);
         let throttle =
             (!self.is_unthrottled.load(Ordering::Relaxed)).then_some(&self.resources.throttle);
         let now = Instant::now();
@@ -161,7 +183,7 @@ impl View {
         compacted: Option<&Listed>,
         plan: Plan,
         fetching: Fetching,
-    ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
+    ) -> Result<RunSlice, ReadError> {
         let permit = match self.source(compacted, plan.from) {
             Source::Bookies => None,
             Source::Objects { .. } => Some(self.resources.catch_up.object_miss().await),
@@ -171,18 +193,18 @@ impl View {
             Some(_permit) => timeout(PERMIT_HELD_MAX, &mut fetch).await.ok(),
             None => None,
         };
-        let batches = match in_time {
+        let batches = RunSlice::from(match in_time {
             Some(batches) => batches?,
             None => fetch.await?,
-        };
+        });
         self.note_fetched(&batches);
-        fetching.done(batches.clone());
+        fetching.done(&batches);
         self.report_catch_up();
         Ok(batches)
     }
 
-    pub(super) fn note_fetched(&self, batches: &[Arc<StoredBatch>]) {
-        let largest = batches.iter().map(|batch| batch.payload.len() as u64).max();
+    pub(super) fn note_fetched(&self, batches: &RunSlice) {
+        let largest = batches.iter().map(|batch| batch.payload().len() as u64).max();
         self.fetched_batch_bytes.store(largest.unwrap_or(0), Ordering::Relaxed);
         self.resources.metrics.catch_up_misses.inc_by(batches.len() as u64);
     }

@@ -7,7 +7,7 @@ use geminga_proto::ids::{EntryId, Offset};
 use geminga_records::kept_runs;
 use geminga_runtime::boxed;
 
-use super::{View, batch, damaged};
+use super::{View, batch, damaged, undecodable};
 use crate::{
     cache::{Collected, Quota},
     entry_header::{self, HeaderError},
@@ -206,8 +206,8 @@ impl View {
                     Err(error) if read.batches.is_empty() => return Err(error),
                     Err(_) => return Ok(read),
                 }
-                next = part.batches.last().map_or(end, |last| last.end());
-                for batch in part.batches.into_iter().map(Arc::unwrap_or_clone) {
+                next = part.offsets().map_or(end, |offsets| offsets.end);
+                for batch in part.into_batches().map_err(undecodable)? {
                     let Some(batch) = as_read(batch, wanted.from, since) else { continue };
                     let bytes = batch.payload.len();
                     let full = bytes > bytes_left || messages_left == 0;

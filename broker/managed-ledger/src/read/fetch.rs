@@ -1,7 +1,7 @@
 //! Fetches batches from bookies or objects. A fetch begins at the entry that holds its first offset, asks for no more entries than
 //! it needs, and returns all that it got.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
 use bytes::Bytes;
 use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
@@ -11,10 +11,10 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{Place, SCAN_BYTES, View, batch, damaged, index::Around};
+use super::{Place, SCAN_BYTES, View, batch, damaged, index::Around, undecodable};
 use crate::{
-    cache::scaled,
-    entry_header::{self, HeaderError},
+    cache::{RunBatch, scaled},
+    entry_header::{self, HeaderError, PlainHeader},
     error::ReadError,
     list::Listed,
     types::StoredBatch,
@@ -38,7 +38,7 @@ pub(super) struct Plan {
 
 /// The state of a fetch.
 pub(super) struct Fetched {
-    batches: Vec<Arc<StoredBatch>>,
+    batches: Vec<RunBatch>,
     bytes: u64,
     next: Offset,
     /// Entries without a wanted batch.
@@ -66,7 +66,7 @@ impl View {
         let end = self.before_cut(from, end);
         let mut batches = self.fetch_batches(None, Plan { from, until: end, bytes, end }).await?;
         batches.retain(|batch| batch.base_offset < end);
-        Ok(batches.into_iter().map(Arc::unwrap_or_clone).collect())
+        batches.into_iter().map(|batch| batch.into_stored().map_err(undecodable)).collect()
     }
 
     /// Batches of a ledger of the compacted view, which may be none; or else batches of the log.
@@ -75,7 +75,7 @@ impl View {
         &self,
         compacted: Option<&Listed>,
         plan: Plan,
-    ) -> Result<Vec<Arc<StoredBatch>>, ReadError> {
+    ) -> Result<Vec<RunBatch>, ReadError> {
         let from = plan.from;
         let mut fetched = Fetched::new(from, compacted.is_some());
         let result = match compacted {
@@ -146,6 +146,7 @@ impl View {
                 }
                 entries => entries?,
             };
+            fetched.reserve(entries.len());
             for entry in entries {
                 next = entry.id.next();
                 if !self.add_entry(fetched, &entry)? {
@@ -184,7 +185,33 @@ impl View {
         fetched: &mut Fetched,
         entry: &Entry,
     ) -> Result<bool, ReadError> {
-        let (header, payload) = match entry_header::decode(&entry.payload) {
+        let stored = entry.payload.to_bytes();
+        let batch = match PlainHeader::of(&stored) {
+            Some(header) => {
+                self.index_offsets(entry.ledger, entry.id, header.base_offset..header.end);
+                Some(RunBatch::plain(header, stored))
+            }
+            None => self.decode_entry(fetched, entry, stored)?.map(RunBatch::from),
+        };
+        let Some(batch) = batch else { return Ok(true) };
+        fetched.reach(batch.base_offset)?;
+        if batch.base_offset > fetched.next && !fetched.is_compacted {
+            return Ok(false);
+        }
+        if batch.end > fetched.next {
+            fetched.push(batch, entry.payload.len());
+        }
+        Ok(true)
+    }
+
+    /// None for a control entry, and for one whose header is damaged. `stored` is the entry's payload.
+    fn decode_entry(
+        &self,
+        fetched: &mut Fetched,
+        entry: &Entry,
+        stored: Bytes,
+    ) -> Result<Option<StoredBatch>, ReadError> {
+        let (header, payload) = match entry_header::decode(&stored.into()) {
             Ok(decoded) => decoded,
             Err(HeaderError::Newer(newer)) => return Err(newer.into()),
             Err(HeaderError::Damaged(why)) if fetched.is_compacted => {
@@ -193,22 +220,13 @@ impl View {
             Err(HeaderError::Damaged(why)) => {
                 self.note_unreadable(entry.ledger, entry.id, &why);
                 fetched.unreadable.get_or_insert_with(|| entry.payload.to_bytes());
-                return Ok(true);
+                return Ok(None);
             }
         };
         self.index(entry.ledger, entry.id, &header);
-        let Some(batch) = batch(header, payload) else {
-            fetched.skipped += 1;
-            return Ok(true);
-        };
-        fetched.reach(batch.base_offset)?;
-        if batch.base_offset > fetched.next && !fetched.is_compacted {
-            return Ok(false);
-        }
-        if batch.end() > fetched.next {
-            fetched.push(batch, entry.payload.len());
-        }
-        Ok(true)
+        let found = batch(header, payload);
+        fetched.skipped += u64::from(found.is_none());
+        Ok(found)
     }
 }
 
@@ -219,9 +237,14 @@ impl Fetched {
     }
 
     /// Takes the batches so far.
-    pub(super) fn take(&mut self) -> Vec<Arc<StoredBatch>> {
+    pub(super) fn take(&mut self) -> Vec<RunBatch> {
         self.bytes = 0;
         std::mem::take(&mut self.batches)
+    }
+
+    /// Allocates for the batches of so many entries.
+    pub(super) fn reserve(&mut self, entries: usize) {
+        self.batches.reserve(entries);
     }
 
     fn bytes_left(&self, plan: &Plan) -> u64 {
@@ -245,9 +268,9 @@ impl Fetched {
         scaled(batches, until.0.saturating_sub(self.next.0), offsets).min(3 * batches)
     }
 
-    fn push(&mut self, batch: StoredBatch, bytes: usize) {
-        (self.next, self.bytes) = (batch.end(), self.bytes + bytes as u64);
-        self.batches.push(Arc::new(batch));
+    fn push(&mut self, batch: RunBatch, bytes: usize) {
+        (self.next, self.bytes) = (batch.end, self.bytes + bytes as u64);
+        self.batches.push(batch);
     }
 
     /// The next readable batch begins at this offset, so any messages before it were in lost or unreadable entries.
@@ -259,7 +282,7 @@ impl Fetched {
         }
         if let Some(stored) = self.unreadable.take().filter(|_| is_missing) {
             let bytes = stored.len();
-            self.push(in_place_of(self.next..offset, stored), bytes);
+            self.push(in_place_of(self.next..offset, stored).into(), bytes);
         }
         Ok(())
     }

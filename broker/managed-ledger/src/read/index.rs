@@ -124,10 +124,20 @@ impl View {
     /// Indexes an entry that was read. Returns the position after it.
     pub(super) fn index(&self, ledger: LedgerId, entry: EntryId, header: &EntryHeader) -> Position {
         let base = Offset(header.base_offset);
-        let after = Position { offset: base.advance(header.count.into()), entry: entry.next() };
+        self.index_offsets(ledger, entry, base..base.advance(header.count.into()))
+    }
+
+    /// As [`Self::index`], for an entry with these offsets.
+    pub(super) fn index_offsets(
+        &self,
+        ledger: LedgerId,
+        entry: EntryId,
+        offsets: Range<Offset>,
+    ) -> Position {
+        let after = Position { offset: offsets.end, entry: entry.next() };
         let mut all = self.index.lock();
         let index = all.entry(ledger).or_default();
-        index.insert(Position { offset: base, entry }, false);
+        index.insert(Position { offset: offsets.start, entry }, false);
         index.insert(after, false);
         after
     }

@@ -22,7 +22,7 @@ use super::{ManagedLedger, Shared};
 use crate::{
     cache::Quota,
     error::{CompactedReadError, ReadError},
-    read::Wanted,
+    read::{LogRead, Wanted},
     types::{CompactedRead, Status, StoredBatch, TimestampSought},
 };
 
@@ -295,6 +295,31 @@ impl ManagedLedger {
         self.read_log(Isolation::Uncommitted, from, bytes_max, messages_max).await
     }
 
+    /// As [`Self::read_as_stored`], or [`Self::read_uncommitted_as_stored`]. If all batches of the read are plain, none is decoded.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn read_run(
+        &self,
+        reads_uncommitted: bool,
+        from: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> Result<LogRead, ReadError> {
+        let isolation =
+            if reads_uncommitted { Isolation::Uncommitted } else { Isolation::Committed };
+        let (view, end) = (&self.shared.view, self.end_for(isolation));
+        let read = match view.read_run(from, end, bytes_max, messages_max).await {
+            Ok(LogRead::Plain(run)) => {
+                self.note_bytes_read(run.count() as u64, run.payload_bytes() as u64);
+                return Ok(LogRead::Plain(run));
+            }
+            Ok(LogRead::Batches(batches)) => Ok(batches),
+            Err(error) => Err(error),
+        };
+        self.finish_read(isolation, read, from, bytes_max, messages_max).await.map(LogRead::Batches)
+    }
+
     async fn read_log(
         &self,
         isolation: Isolation,
@@ -303,7 +328,21 @@ impl ManagedLedger {
         messages_max: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
         let (view, end) = (&self.shared.view, self.end_for(isolation));
-        let answer = match view.read(from, end, bytes_max, messages_max).await {
+        let read = view.read(from, end, bytes_max, messages_max).await;
+        self.finish_read(isolation, read, from, bytes_max, messages_max).await
+    }
+
+    /// Applies the outcomes of transactions to a read of the log, or reads the compacted view where the log is trimmed.
+    async fn finish_read(
+        &self,
+        isolation: Isolation,
+        read: Result<Vec<StoredBatch>, ReadError>,
+        from: Offset,
+        bytes_max: usize,
+        messages_max: usize,
+    ) -> Result<Vec<StoredBatch>, ReadError> {
+        let view = &self.shared.view;
+        let answer = match read {
             Ok(mut batches) if isolation == Isolation::AsIfCommitted => {
                 for batch in &mut batches {
                     batch.header.txn.clear();
@@ -331,8 +370,12 @@ impl ManagedLedger {
 
     fn note_read(&self, batches: &[StoredBatch]) {
         let bytes: u64 = batches.iter().map(|batch| batch.payload.len() as u64).sum();
+        self.note_bytes_read(batches.len() as u64, bytes);
+    }
+
+    fn note_bytes_read(&self, batches: u64, bytes: u64) {
         self.shared.resources.note_traffic(bytes);
-        self.shared.traffic.note_read(batches.len() as u64, bytes);
+        self.shared.traffic.note_read(batches, bytes);
     }
 
     /// The first message published at or after `time_ms` (wall clock, ms), which is the target of a seek by time. Returns the first

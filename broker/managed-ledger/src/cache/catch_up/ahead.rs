@@ -5,8 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use geminga_proto::ids::Offset;
 use tokio::sync::Notify;
 
-use super::{super::size, CatchUpCache, Fetching, window::Window};
-use crate::types::StoredBatch;
+use super::{super::RunSlice, CatchUpCache, Fetching, window::Window};
 
 /// With this many requests in flight to bookies, or to objects, each read ahead has only one. Readers also wait when the storage is
 /// saturated, and more requests would then only queue until their deadlines.
@@ -82,13 +81,9 @@ impl ReadAhead {
     }
 
     /// Caches the next batches and wakes their readers. Returns none if another fetch goes on from their end.
-    pub(crate) fn deliver(
-        mut self,
-        batches: Vec<Arc<StoredBatch>>,
-        reservation: Reservation,
-    ) -> Option<Self> {
-        let Some(end) = batches.last().map(|last| last.end()) else { return Some(self) };
-        let bytes: u64 = batches.iter().map(|batch| size(batch)).sum();
+    pub(crate) fn deliver(mut self, batches: &RunSlice, reservation: Reservation) -> Option<Self> {
+        let Some(end) = batches.last().map(|last| last.end) else { return Some(self) };
+        let bytes = batches.memory();
         self.batch_bytes = bytes / batches.len() as u64;
         let (cache, key) = (Arc::clone(&self.fetching.cache), self.fetching.key);
         let (log, from) = key;

@@ -14,8 +14,7 @@ use geminga_proto::ids::Offset;
 use geminga_runtime::watch;
 use tokio::time::Instant;
 
-use super::{super::size, KEPT, Key, LogKey, ahead::Credit, window::Progress};
-use crate::types::StoredBatch;
+use super::{super::RunSlice, KEPT, Key, LogKey, ahead::Credit, window::Progress};
 
 /// A needed run moves to the end of its queue at most this often.
 const REFRESHED_AFTER: Duration = Duration::from_millis(100);
@@ -58,7 +57,7 @@ pub(super) struct Queue {
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) end: Offset,
-    pub(super) batches: Vec<Arc<StoredBatch>>,
+    pub(super) batches: RunSlice,
     bytes: u64,
     /// A read ahead has begun at its end. If that fails, the reader meets the error itself.
     pub(super) is_continued: bool,
@@ -131,25 +130,26 @@ impl Contents {
     }
 
     /// Caches the batches of a fetch from the key's offset, apart from those that other fetches brought meanwhile.
-    pub(super) fn insert(&mut self, (log, from): Key, mut rest: Vec<Arc<StoredBatch>>) {
-        let (Some(first), Some(last)) = (rest.first(), rest.last()) else { return };
-        let (mut from, until, now) = (from.min(first.base_offset), last.end(), Instant::now());
+    pub(super) fn insert(&mut self, (log, from): Key, fetched: &RunSlice) {
+        let (Some(first), Some(last)) = (fetched.first(), fetched.last()) else { return };
+        let (mut from, until, now) = (from.min(first.base_offset), last.end, Instant::now());
+        let mut place = 0_usize;
         while from < until {
             if let Some((_, cached)) = self.holding(log, from) {
                 from = cached.end;
-                rest.retain(|batch| batch.end() > from);
+                place = place.max(fetched.place_of(from));
                 continue;
             }
             let (key, end) = ((log, from), until.min(next_start(&self.runs, (log, from))));
-            let count = rest.partition_point(|batch| batch.base_offset < end);
-            let batches: Vec<_> = rest.drain(..count).collect();
-            let bytes = batches.iter().map(|batch| size(batch)).sum();
+            let count = fetched[place..].partition_point(|batch| batch.base_offset < end);
+            let batches = fetched.part(place..place + count);
+            let bytes = batches.memory();
             let (is_continued, is_needed) = (false, false);
             let mut run =
                 Run { end, batches, bytes, is_continued, is_needed, turn: 0, used_at: now };
             self.queues.enqueue(key, &mut run, true, now);
             self.runs.insert(key, run);
-            from = end;
+            (from, place) = (end, place + count);
         }
     }
 

@@ -1,5 +1,5 @@
 use super::{
-    super::{Quota, batch_at},
+    super::{Quota, RunBatch, batch_at},
     *,
 };
 
@@ -11,7 +11,8 @@ fn begin(cache: &Arc<CatchUpCache>, offsets: Range<u64>) -> Begun {
 }
 
 fn complete(fetching: Fetching, offsets: Range<u64>) {
-    fetching.done(offsets.step_by(10).map(|base| Arc::new(batch_at(base))).collect());
+    let batches: Vec<RunBatch> = offsets.step_by(10).map(|base| batch_at(base).into()).collect();
+    fetching.done(&RunSlice::from(batches));
 }
 
 fn fill(cache: &Arc<CatchUpCache>, offsets: Range<u64>) {
@@ -31,7 +32,7 @@ fn read(cache: &Arc<CatchUpCache>, from: u64, messages: usize) -> (Vec<u64>, Opt
         burst_bytes: None,
     };
     let ahead = cache.note_read(LOG, &read, note).ahead;
-    (read.batches.iter().map(|batch| batch.base_offset.0).collect(), ahead)
+    (read.of_runs().map(|batch| batch.base_offset.0).collect(), ahead)
 }
 
 #[tokio::test(start_paused = true)]
