@@ -18,7 +18,7 @@ pub use self::{
         external::{GroupConfig, GroupStart},
     },
     reader::{
-        ClientBatchFormat, Isolation, KnownProducer, ReadBatch, ReadFailure, ReadOutcome,
+        ClientBatchFormat, Isolation, KnownProducer, PlainRun, ReadBatch, ReadFailure, ReadOutcome,
         ReadVisibility, ReadableSegment, ReadableTopic, TimestampSought,
     },
     rosters::{RosterChanges, RosterKey, StoredRoster},

@@ -18,8 +18,8 @@ use geminga_core::{
     relay::ends::{LogEnds, ReportedEnds},
     spans,
 };
-pub use geminga_managed_ledger::TimestampSought;
-use geminga_managed_ledger::{CompactedReadError, ReadError, StoredBatch, list};
+use geminga_managed_ledger::{CompactedReadError, LogRead, ReadError, StoredBatch, list};
+pub use geminga_managed_ledger::{PlainRun, TimestampSought};
 use geminga_metadata::keys;
 use geminga_ownership::Segment;
 use geminga_proto::{
@@ -74,6 +74,11 @@ pub trait ClientBatchFormat {
     /// The stored batch cannot be decoded.
     fn encode(&self, stored: &StoredBatch) -> Result<Self::Batch, Damaged>;
 
+    /// All batches of the run as one, if the client gets them as they are stored. Otherwise each is [encoded](Self::encode).
+    fn encode_run(&self, _run: &PlainRun) -> Option<Self::Batch> {
+        None
+    }
+
     /// False if [`Self::encode`] passes the batch on as it is stored.
     fn needs_conversion(&self, stored: &StoredBatch) -> bool;
 
@@ -90,7 +95,7 @@ pub struct ReadBatch<B> {
     pub base: Offset,
     pub end: Offset,
     pub batch: B,
-    /// It is made of one stored batch alone.
+    /// It is made of whole stored batches alone.
     pub is_stored: bool,
     /// The memory of a converted batch that exceeds the bytes of its read. It must be kept until the batch is written.
     pub charge: Option<ConversionCharge>,
@@ -487,8 +492,16 @@ impl ReadableSegment<'_> {
             // The client gets a batch for each run of aborted messages.
             batches: BatchFilter::All,
         };
-        let mut batches = match reader.next(limits).await {
-            Ok(read) => read.batches,
+        let mut batches = match reader.next_run(limits).await {
+            Ok(LogRead::Plain(run)) => {
+                if let Some(batch) = format.encode_run(&run) {
+                    let (base, end) = (run.offsets().start, run.offsets().end);
+                    let read = ReadBatch { base, end, batch, is_stored: true, charge: None };
+                    return Ok(ReadOutcome::Batches(vec![read], end));
+                }
+                run.into_batches().map_err(|error| storage_errors::of_read(&error))?
+            }
+            Ok(LogRead::Batches(batches)) => batches,
             Err(error) => {
                 return Ok(ReadOutcome::Batches(Vec::new(), self.resume_offset(from, error)?));
             }

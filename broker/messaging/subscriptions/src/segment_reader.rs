@@ -9,7 +9,7 @@ use geminga_base::errors::Refusal;
 use geminga_catalog::CatalogRecord;
 use geminga_connections::limits::LargeReadTurn;
 use geminga_core::{LogView, context::BrokerContext};
-use geminga_managed_ledger::{CompactedRead, CompactedReadError, ReadError, StoredBatch};
+use geminga_managed_ledger::{CompactedRead, CompactedReadError, LogRead, ReadError, StoredBatch};
 use geminga_metadata::keys;
 use geminga_ownership::Segment;
 use geminga_proto::{
@@ -173,6 +173,39 @@ impl<'a> SegmentReader<'a> {
             batches.iter_mut().for_each(|batch| turn.attach(&mut batch.payload));
         }
         Ok(SegmentRead { batches, skipped_missing: false, permit, turn })
+    }
+
+    /// As [`Self::next`]. Plain batches of the whole log as it is stored are not decoded, if the caller has reserved their memory.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_run(
+        &mut self,
+        limits: SegmentReadLimits,
+    ) -> Result<LogRead, CompactedReadError> {
+        let (ReadSource::Stored { view: LogView::Full, isolation }, ReadMemory::Reserved) =
+            (self.source, limits.memory)
+        else {
+            return Ok(LogRead::Batches(self.next(limits).await?.batches));
+        };
+        let (from, reads_uncommitted) = (self.position, isolation == Isolation::Uncommitted);
+        let (bytes, messages) = (limits.bytes_max as usize, limits.messages_max);
+        let read = self.segment.ledger().read_run(reads_uncommitted, from, bytes, messages).await;
+        match read {
+            Ok(LogRead::Plain(run)) => {
+                self.position = run.offsets().end;
+                Ok(LogRead::Plain(run))
+            }
+            Ok(LogRead::Batches(mut batches)) => {
+                self.position = batches.last().map_or(from, StoredBatch::end);
+                batches.retain(|batch| limits.batches.accepts(batch, self.subscription));
+                Ok(LogRead::Batches(batches))
+            }
+            Err(error) => {
+                self.position = limits.missing.skip(from, error.into())?;
+                Ok(LogRead::Batches(Vec::new()))
+            }
+        }
     }
 
     /// Waits for a turn for the part of the next batch that exceeds `reserved_bytes`, for reads with [`ReadMemory::Reserved`].

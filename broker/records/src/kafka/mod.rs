@@ -15,6 +15,7 @@ mod inflate;
 #[cfg(test)]
 pub(crate) mod other_side;
 mod reader;
+mod run;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ pub use self::{
     fetched::{FetchedBatch, Fingerprint},
     inflate::{INFLATED_BYTES_MAX, inflate_within},
     reader::Records,
+    run::write_run,
     writer::{Served, abort_marker, skip},
 };
 #[cfg(test)]

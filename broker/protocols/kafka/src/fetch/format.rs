@@ -1,45 +1,90 @@
 //! Stored batches in Kafka's format.
 
 use bytes::Bytes;
-use geminga_groups::{ClientBatchFormat, ReadBatch};
+use geminga_groups::{ClientBatchFormat, PlainRun, ReadBatch};
 use geminga_proto::{records::Damaged, v1::PayloadFormat};
 use geminga_records::{
     StoredBatch,
-    kafka::{Served, abort_marker, as_kafka},
+    kafka::{Served, abort_marker, as_kafka, write_run},
 };
+use geminga_runtime::disk::Buffers;
 
 use crate::metrics::KafkaMetrics;
+
+/// A run is copied if its batches are smaller than this on average. Larger ones are cheaper as pieces of their own.
+const COPIED_BELOW_BYTES: usize = 32 << 10;
 
 pub(super) struct KafkaFormat<'a> {
     pub(super) metrics: &'a KafkaMetrics,
     /// Otherwise aborted records leave a gap.
     pub(super) has_markers: bool,
+    /// Without them no run is copied.
+    pub(super) buffers: Option<&'a Buffers>,
+}
+
+/// Records that an answer takes whole or not at all.
+pub(super) enum ClientBatch {
+    One(Served),
+    /// Consecutive batches, which have their offsets.
+    Run {
+        bytes: Bytes,
+        messages: u32,
+    },
+}
+
+impl ClientBatch {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::One(batch) => batch.bytes(),
+            Self::Run { bytes, .. } => bytes.len(),
+        }
+    }
+
+    pub(super) fn messages(&self) -> u32 {
+        match self {
+            Self::One(batch) => batch.messages(),
+            Self::Run { messages, .. } => *messages,
+        }
+    }
 }
 
 impl ClientBatchFormat for KafkaFormat<'_> {
-    type Batch = Served;
+    type Batch = ClientBatch;
 
-    fn encode(&self, stored: &StoredBatch) -> Result<Served, Damaged> {
+    fn encode(&self, stored: &StoredBatch) -> Result<ClientBatch, Damaged> {
         self.metrics.conversions.inc_by((stored.header.format() != PayloadFormat::KafkaV2).into());
-        as_kafka(stored)
+        as_kafka(stored).map(ClientBatch::One)
+    }
+
+    fn encode_run(&self, run: &PlainRun) -> Option<ClientBatch> {
+        let bytes = run.payload_bytes();
+        if run.format() != PayloadFormat::KafkaV2 || bytes >= run.count() * COPIED_BELOW_BYTES {
+            return None;
+        }
+        let mut buffer = self.buffers?.take(bytes);
+        let messages = write_run(run.payloads(), &mut buffer)?;
+        Some(ClientBatch::Run { bytes: buffer.freeze(), messages })
     }
 
     fn needs_conversion(&self, stored: &StoredBatch) -> bool {
         stored.needs_conversion_to_kafka()
     }
 
-    fn aborted(&self) -> Option<Served> {
-        self.has_markers.then(abort_marker)
+    fn aborted(&self) -> Option<ClientBatch> {
+        self.has_markers.then(|| ClientBatch::One(abort_marker()))
     }
 
-    fn size(&self, batch: &Served) -> (u32, usize) {
+    fn size(&self, batch: &ClientBatch) -> (u32, usize) {
         (batch.messages(), batch.bytes())
     }
 }
 
 /// The pieces of a batch in an answer. They keep its charge until they are written.
-pub(super) fn pieces(read: ReadBatch<Served>) -> [Bytes; 2] {
-    let [head, mut rest] = read.batch.at(read.base);
+pub(super) fn pieces(read: ReadBatch<ClientBatch>) -> [Bytes; 2] {
+    let [head, mut rest] = match read.batch {
+        ClientBatch::One(batch) => batch.at(read.base),
+        ClientBatch::Run { bytes, .. } => [Bytes::new(), bytes],
+    };
     if let Some(charge) = read.charge {
         charge.attach(&mut rest);
     }

@@ -8,14 +8,14 @@ use geminga_groups::{Isolation, ReadBatch, ReadOutcome, ReadableSegment};
 use geminga_kafka_protocol::{Code, messages::FetchedPartition};
 use geminga_proto::ids::Offset;
 use geminga_publish::OmittedRun;
-use geminga_records::kafka::{Served, abort_marker, skip};
+use geminga_records::kafka::{abort_marker, skip};
 use geminga_runtime::budget::Permit;
 use geminga_subscriptions::conversion::ConversionCharge;
 use tokio::time::{Instant, timeout};
 
 use super::{
     Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX,
-    format::{KafkaFormat, pieces},
+    format::{ClientBatch, KafkaFormat, pieces},
     isolation, late,
 };
 use crate::failure::Failure;
@@ -174,7 +174,9 @@ impl Fetch<'_> {
     ) -> Option<(usize, u64)> {
         let has_markers =
             self.header.version >= HIDES_MARKERS_SINCE || !self.header.client_id.contains(KAFKA_GO);
-        let format = KafkaFormat { metrics: &self.client.kafka.metrics, has_markers };
+        // A follower gets the places of the batches, and not their bytes.
+        let buffers = (!self.omits).then_some(&self.client.kafka.fetch_buffers);
+        let format = KafkaFormat { metrics: &self.client.kafka.metrics, has_markers, buffers };
         let has_more = |part: &LocalPart<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };
@@ -239,7 +241,7 @@ impl Fetch<'_> {
     fn take(
         &mut self,
         n: usize,
-        (batches, next): (Vec<ReadBatch<Served>>, Offset),
+        (batches, next): (Vec<ReadBatch<ClientBatch>>, Offset),
         held: Option<Permit>,
         bytes_max: usize,
     ) {
