@@ -175,6 +175,16 @@ impl Entry {
         Ok(Self { ledger, id, lac, acc_length, payload, digest })
     }
 
+    /// The ledger, the id and the digest of an encoding, if it [parses](Self::parse).
+    #[must_use]
+    pub fn identify(bytes: &[u8]) -> Option<(LedgerId, EntryId, u32)> {
+        let mut header = bytes.get(..ENTRY_HEADER_BYTES)?;
+        let (ledger, id) = (LedgerId(header.get_u64_le()), EntryId(header.get_u64_le()));
+        header.advance(16); // the LAC and the accumulated length
+        let (length, digest) = (header.get_u32_le() as usize, header.get_u32_le());
+        (bytes.len() == ENTRY_HEADER_BYTES + length).then_some((ledger, id, digest))
+    }
+
     /// Checks the digest.
     ///
     /// # Errors
@@ -242,6 +252,8 @@ mod tests {
             let entry = entry(&head, &body);
             let mut bytes = BytesMut::new();
             entry.encode(&mut bytes);
+            prop_assert_eq!(Entry::identify(&bytes), Some((entry.ledger, entry.id, entry.digest)));
+            prop_assert_eq!(Entry::identify(&bytes[..bytes.len() - 1]), None);
             prop_assert_eq!(Entry::decode(bytes.freeze()), Ok(entry));
         }
 

@@ -19,6 +19,7 @@ pub mod handshake;
 pub mod loopback;
 pub mod memory;
 pub mod remote;
+mod run;
 pub mod scripted;
 pub mod serve;
 mod transfer;
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 
 pub use self::{
     adds::{AddReply, Adds},
+    run::{EntryRun, RunAnswer},
     verified::read_verified,
 };
 use crate::entry::Entry;
@@ -303,6 +305,11 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer>;
     /// READ: entries, explicit noes, or unknown.
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer>;
+    /// READ for a connection, which sends a run without looking at its entries.
+    fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
+        let answer = self.read(request);
+        Box::pin(async move { RunAnswer::Entries(answer.await) })
+    }
     /// READ_LAC: the highest LAC received so far.
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer>;
     /// A number that grows when answers to any request arrive; 0 if they are not counted.

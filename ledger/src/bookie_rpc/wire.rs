@@ -13,15 +13,15 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::{
-    AddAnswer, AddRequest, EntryRange, FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer,
-    ListAnswer, ReadAnswer, ReadRequest, Unknown,
+    AddAnswer, AddRequest, EntryRange, EntryRun, FenceAnswer, FenceRequest, LacAnswer,
+    LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
     frame::{Frame, FrameError, HEADER_BYTES_MAX, Kind, Outbox},
     wire_values::{
         Verdicts, code_of, cut, decode_set, decode_verdicts, encode_set, encode_verdicts, entry_id,
-        unknown_of,
+        run_verdicts, unknown_of,
     },
 };
-use crate::entry::Entry;
+use crate::entry::{ENTRY_HEADER_BYTES, Entry};
 
 /// No deadline travels further than this; a bookie gives up by then in any case.
 const DEADLINE_MAX: Duration = Duration::from_secs(600);
@@ -148,6 +148,8 @@ pub(crate) enum Reply {
     Add(AddAnswer),
     Fence(FenceAnswer),
     Read(ReadAnswer),
+    /// It is sent as a `Read`, and arrives as one.
+    Run(EntryRun),
     ReadLac(LacAnswer),
     List(ListAnswer),
     Ledgers(LedgersAnswer),
@@ -291,6 +293,7 @@ impl Reply {
                 out.begin(Kind::FenceReply, &header, 0)
             }
             Self::Read(answer) => encode_read(id, answer, out),
+            Self::Run(run) => encode_run(id, run, out),
             Self::ReadLac(answer) => {
                 let header = match answer {
                     LacAnswer::Known(lac) => {
@@ -433,9 +436,25 @@ pub(super) fn put_entry(entry: &Entry, out: &mut Outbox) {
 fn encode_read(id: u64, answer: &ReadAnswer, out: &mut Outbox) -> Result<(), FrameError> {
     let Verdicts { bytes, held, held_bytes } = encode_verdicts(answer);
     let header = ReplyHeader { id, verdicts: bytes, ..ReplyHeader::default() };
+    let copied = held.iter().map(|entry| {
+        let (head, body) = (&entry.payload.head, &entry.payload.body);
+        ENTRY_HEADER_BYTES + Outbox::copied_of(head) + Outbox::copied_of(body)
+    });
+    out.reserve(header.encoded_len() + copied.sum::<usize>());
     out.begin(Kind::ReadReply, &header, held_bytes)?;
     for entry in held {
         put_entry(entry, out);
+    }
+    Ok(())
+}
+
+fn encode_run(id: u64, run: &EntryRun, out: &mut Outbox) -> Result<(), FrameError> {
+    let Some((verdicts, bytes)) = run_verdicts(run) else {
+        return encode_read(id, &run.to_answer(), out);
+    };
+    out.begin(Kind::ReadReply, &ReplyHeader { id, verdicts, ..ReplyHeader::default() }, bytes)?;
+    for piece in run.pieces() {
+        out.put(&piece);
     }
     Ok(())
 }

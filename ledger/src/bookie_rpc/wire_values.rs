@@ -5,7 +5,7 @@ use geminga_proto::ids::EntryId;
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::{
-    EntryAnswer, EntrySet, ReadAnswer, Unknown,
+    EntryAnswer, EntryRun, EntrySet, ReadAnswer, Unknown,
     frame::{FrameError, HEADER_BYTES_MAX},
 };
 use crate::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -142,6 +142,17 @@ pub(super) fn encode_verdicts(answer: &ReadAnswer) -> Verdicts<'_> {
     Verdicts { bytes: verdicts.into(), held, held_bytes: bytes }
 }
 
+/// The verdicts of a run, and the bytes of its entries. None if [`encode_verdicts`] would cut it.
+pub(super) fn run_verdicts(run: &EntryRun) -> Option<(Bytes, usize)> {
+    let (mut verdicts, mut bytes) = (Vec::<u8>::with_capacity(2 * run.count()), 0_usize);
+    for length in run.lengths() {
+        encode_varint(HELD + length as u64, &mut verdicts);
+        bytes += length;
+    }
+    let fits = run.count() <= VERDICTS_MAX && bytes <= ANSWER_BYTES_MAX - HEADER_BYTES_MAX;
+    fits.then(|| (verdicts.into(), bytes))
+}
+
 fn has_text(code: u32) -> bool {
     matches!(code.wrapping_sub(UNKNOWN), 8 | 9)
 }
@@ -152,7 +163,9 @@ pub(super) fn decode_verdicts(
     mut payload: Bytes,
 ) -> Result<ReadAnswer, FrameError> {
     const BAD: FrameError = FrameError::Malformed("verdicts");
-    let mut entries = Vec::new();
+    // Each varint has one byte without the high bit.
+    let varints = verdicts.iter().filter(|byte| **byte < 0x80).count();
+    let mut entries = Vec::with_capacity(varints.min(VERDICTS_MAX));
     while verdicts.has_remaining() {
         if entries.len() == VERDICTS_MAX {
             return Err(FrameError::Malformed("too many verdicts"));

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{Held, Server};
 use crate::bookie_rpc::{
-    AddAnswer, AddReply, AddRequest, Adds, EntryAnswer, ReadRequest,
+    AddAnswer, AddReply, AddRequest, Adds, EntryAnswer, ReadRequest, RunAnswer,
     frame::{Frame, FrameError, Inbox, Kind, Outbox},
     transfer::{ping, transfer},
     wire::{Reply, Request},
@@ -325,8 +325,11 @@ impl<'a> Connection<'a> {
         read.bytes_max = read.bytes_max.min(READ_BYTES_MAX);
         self.reads_held += charge;
         self.reads_running += 1;
-        let answer = self.shared.bookie.read(read).map(Reply::Read).boxed();
-        self.await_answer(id, answer, charge, true)
+        let answer = self.shared.bookie.read_run(read).map(|answer| match answer {
+            RunAnswer::Run(run) => Reply::Run(run),
+            RunAnswer::Entries(answer) => Reply::Read(answer),
+        });
+        self.await_answer(id, answer.boxed(), charge, true)
     }
 
     fn await_answer(
@@ -366,6 +369,8 @@ impl<'a> Connection<'a> {
             && let Some(EntryAnswer::Held(last)) = answer.entries.last()
         {
             self.shared.entry_bytes.fetch_max(last.payload.len(), Ordering::Relaxed);
+        } else if let Reply::Run(run) = &reply {
+            self.shared.entry_bytes.fetch_max(run.last_payload_bytes(), Ordering::Relaxed);
         }
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)
