@@ -11,7 +11,7 @@ use geminga_ledger::{
     bookie_rpc::{
         AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet,
         FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest,
-        Unknown, of_generation,
+        RunAnswer, Unknown, of_generation,
     },
     entry::Entry,
 };
@@ -29,7 +29,7 @@ use crate::{
     ledger_set::LedgerSet,
     ledger_storage::{
         look_up::{Hidden, View, look_up},
-        read::{self, Got, Wanted},
+        read::{self, Fetched, Got, Wanted},
     },
     limbo::{Judged, judge},
     state::{BookieState, Core, answer_add, until},
@@ -210,7 +210,11 @@ impl BookieRpc for Bookie {
         .boxed()
     }
 
-    fn read(&self, mut request: ReadRequest) -> Answer<ReadAnswer> {
+    fn read(&self, request: ReadRequest) -> Answer<ReadAnswer> {
+        self.read_run(request).map(RunAnswer::into_answer).boxed()
+    }
+
+    fn read_run(&self, mut request: ReadRequest) -> Answer<RunAnswer> {
         request.bytes_max = request.bytes_max.min(READ_BYTES_MAX);
         let shared = Arc::clone(self.disk_of(request.ledger));
         let fenced = if request.fence {
@@ -219,7 +223,7 @@ impl BookieRpc for Bookie {
             admit(&shared, request.to, request.deadline).map(|()| None)
         };
         if request.range.first > request.range.last {
-            return futures::future::ready(ReadAnswer::unknown(Unknown::Refused(
+            return futures::future::ready(RunAnswer::unknown(Unknown::Refused(
                 "empty range".to_owned(),
             )))
             .boxed();
@@ -236,8 +240,8 @@ impl BookieRpc for Bookie {
         async move {
             match timeout_at(deadline, answer).await {
                 Ok(Ok(answer)) => answer,
-                Ok(Err(why)) => ReadAnswer::unknown(why),
-                Err(_) => ReadAnswer::unknown(Unknown::Timeout),
+                Ok(Err(why)) => RunAnswer::unknown(why),
+                Err(_) => RunAnswer::unknown(Unknown::Timeout),
             }
         }
         .boxed()
@@ -517,7 +521,7 @@ fn start_fence(
 async fn read_range(
     shared: &Arc<BookieState>,
     request: &ReadRequest,
-) -> Result<ReadAnswer, Unknown> {
+) -> Result<RunAnswer, Unknown> {
     let (ledger, range) = (request.ledger, request.range);
     let entries_max = shared.config.read_entries_max;
     let mut waited = false;
@@ -546,7 +550,13 @@ async fn read_range(
         let request = request.clone();
         let work =
             shared.run(&shared.read_io, move |s| Ok(read::fetch(s, view, &request, &wanted)));
-        work.await.map_err(|error| Unknown::Io(error.to_string()))?
+        match work.await.map_err(|error| Unknown::Io(error.to_string()))? {
+            Fetched::Run(run) => {
+                shared.metrics.reads.inc_by(run.count() as u64);
+                return Ok(RunAnswer::Run(run));
+            }
+            Fetched::Entries(got) => got,
+        }
     } else {
         wanted.iter().map(|_| Got::Missing).collect()
     };
@@ -561,7 +571,7 @@ async fn read_range(
     }
     let held = entries.iter().filter(|entry| matches!(entry, EntryAnswer::Held(_))).count() as u64;
     shared.metrics.reads.inc_by(held);
-    Ok(ReadAnswer { entries })
+    Ok(RunAnswer::Entries(ReadAnswer { entries }))
 }
 
 /// The entries, if none of them needs the disk. A request to verify them always does, since it asks about the stored bytes.
@@ -595,6 +605,10 @@ fn from_write_cache(
 fn collect_synced(core: &Core, request: &ReadRequest, entries_max: u64) -> (Vec<Wanted>, bool) {
     let (ledger, range) = (request.ledger, request.range);
     let mut wanted = read::collect(core, ledger, range, request.bytes_max, entries_max);
+    let last = EntryId(range.first.0 + (wanted.len() as u64).saturating_sub(1));
+    if !core.ledgers.has_pending(ledger, range.first, last) {
+        return (wanted, false);
+    }
     let pending = (0..wanted.len()).find(|at| {
         let id = EntryId(range.first.0 + *at as u64);
         !matches!(wanted[*at], Wanted::At(..)) && core.ledgers.has_pending(ledger, id, id)

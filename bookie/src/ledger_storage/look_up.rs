@@ -64,12 +64,24 @@ const TRIES_MAX: usize = 100;
 /// `InvalidData` for damage that cannot be repaired, a refusal, or any I/O error. A failure never becomes an empty answer (D9).
 pub(crate) fn look_up(
     shared: &BookieState,
-    mut view: View,
+    view: View,
     ledger: LedgerId,
     first: EntryId,
     last: EntryId,
     hidden: Hidden,
 ) -> io::Result<BTreeMap<EntryId, Row>> {
+    Ok(look_up_in_order(shared, view, ledger, first, last, hidden)?.into_iter().collect())
+}
+
+/// As [`look_up`], ascending in one array.
+pub(crate) fn look_up_in_order(
+    shared: &BookieState,
+    mut view: View,
+    ledger: LedgerId,
+    first: EntryId,
+    last: EntryId,
+    hidden: Hidden,
+) -> io::Result<Vec<(EntryId, Row)>> {
     for _ in 0..TRIES_MAX {
         if let Some(rows) = attempt(shared, &view, ledger, first, last, hidden)? {
             return Ok(rows);
@@ -87,7 +99,7 @@ fn attempt(
     first: EntryId,
     last: EntryId,
     hidden: Hidden,
-) -> io::Result<Option<BTreeMap<EntryId, Row>>> {
+) -> io::Result<Option<Vec<(EntryId, Row)>>> {
     let permit = shared.scheduler.admit(OPERATION_BYTES);
     let mut indexed = Vec::new();
     for index in view.indexes.iter().rev() {
@@ -118,14 +130,12 @@ fn attempt(
         (validity, damaged, core.ledgers.rows(ledger, first, last))
     };
     extents.sort_by_key(|extent| extent.file);
-    let mut rows: BTreeMap<EntryId, Row> =
+    let mut rows: Vec<(EntryId, Row)> =
         damaged.iter().map(|(entry, (row, _))| (*entry, *row)).collect();
-    let mut take = |entry: EntryId, row: Row| {
-        if damaged.get(&entry).is_none_or(|(bad, oldest)| *bad != row && row.file >= *oldest) {
-            rows.insert(entry, row);
-        }
+    let is_taken = |(entry, row): &(EntryId, Row)| {
+        damaged.get(entry).is_none_or(|(bad, oldest)| bad != row && row.file >= *oldest)
     };
-    indexed.into_iter().for_each(|found| take(found.entry, found.row));
+    rows.extend(indexed.into_iter().map(|found| (found.entry, found.row)).filter(is_taken));
     let in_range = |table: &Table<EntryRow>| {
         let _permit = shared.scheduler.admit(OPERATION_BYTES);
         table.range(ledger, first, last)
@@ -146,18 +156,41 @@ fn attempt(
             };
             found
         };
-        found.into_iter().for_each(|row| take(row.entry, row.within(extent.file)));
+        rows.reserve(found.len());
+        rows.extend(found.iter().map(|row| (row.entry, row.within(extent.file))).filter(is_taken));
     }
-    rows.retain(|_, row| validity.admits(row));
+    keep_last(&mut rows);
+    rows.retain(|(_, row)| validity.admits(row));
     rows.extend(in_memory);
+    keep_last(&mut rows);
     let hides = |extent: &&Extent| {
         let mut ids = extent.first.max(first).0..=extent.last.min(last).0;
-        hidden == Hidden::Fail && ids.any(|id| !rows.contains_key(&EntryId(id)))
+        hidden == Hidden::Fail && ids.any(|id| row_of(&rows, EntryId(id)).is_none())
     };
     match unread.iter().find(hides) {
         Some(extent) => Err(cannot_be_read(extent.file)),
         None => Ok(Some(rows)),
     }
+}
+
+/// Sorts the rows by entry, and keeps the last one of each.
+fn keep_last(rows: &mut Vec<(EntryId, Row)>) {
+    // A stable sort allocates, even if nothing moves.
+    if !rows.is_sorted_by_key(|(entry, _)| *entry) {
+        rows.sort_by_key(|(entry, _)| *entry);
+    }
+    rows.dedup_by(|later, earlier| {
+        let is_same = later.0 == earlier.0;
+        if is_same {
+            *earlier = *later;
+        }
+        is_same
+    });
+}
+
+/// An entry's row among those of [`look_up_in_order`].
+pub(crate) fn row_of(rows: &[(EntryId, Row)], entry: EntryId) -> Option<Row> {
+    rows.binary_search_by_key(&entry, |(entry, _)| *entry).ok().map(|at| rows[at].1)
 }
 
 /// Queries the rows of a file, and rebuilds them from the file if they are damaged. None if the file was released.
@@ -329,4 +362,29 @@ pub(crate) fn any_counts(shared: &BookieState, file: u64) -> io::Result<bool> {
         Ok(false)
     })?;
     Ok(counts.unwrap_or(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn rows_replace_each_other_as_in_a_map(ids in prop::collection::vec(0..20_u64, 0..60)) {
+            let row = |file: u64| Row { file, position: 0, length: 0, digest: 0 };
+            let mut rows: Vec<(EntryId, Row)> =
+                ids.into_iter().zip(0_u64..).map(|(id, file)| (EntryId(id), row(file))).collect();
+            let mut model = BTreeMap::new();
+            for (entry, row) in &rows {
+                model.insert(*entry, *row);
+            }
+            keep_last(&mut rows);
+            for entry in (0..20).map(EntryId) {
+                prop_assert_eq!(row_of(&rows, entry), model.get(&entry).copied());
+            }
+            prop_assert_eq!(rows, model.into_iter().collect::<Vec<_>>());
+        }
+    }
 }

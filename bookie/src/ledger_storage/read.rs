@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io};
 
 use geminga_ledger::{
-    bookie_rpc::{EntryAnswer, EntryRange, ReadRequest, Unknown},
+    bookie_rpc::{EntryAnswer, EntryRange, EntryRun, ReadRequest, Unknown},
     entry::{ENTRY_HEADER_BYTES, Entry, EntryDamage},
 };
 use geminga_proto::ids::{EntryId, LedgerId};
@@ -11,8 +11,8 @@ use geminga_runtime::disk::is_refusal;
 use tokio::time::Instant;
 
 use super::{
-    look_up::{Hidden, View, look_up},
-    spans,
+    look_up::{Hidden, View, look_up, look_up_in_order, row_of},
+    spans::{self, Filled},
 };
 use crate::{
     damage::{self, Damage},
@@ -42,6 +42,14 @@ pub(crate) enum Got {
     Unknown(Unknown),
 }
 
+/// The result of reading a range from disk.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    /// Each entry is there and matches its row, and the receiver verifies it.
+    Run(EntryRun),
+    Entries(Vec<Got>),
+}
+
 /// Collects the in-memory state of a range, in order, until `bytes_max` or `entries_max` is reached. Returns at least one entry.
 pub(crate) fn collect(
     core: &Core,
@@ -58,7 +66,7 @@ pub(crate) fn collect(
     let last =
         EntryId(range.last.0.min(range.first.0.saturating_add(entries - 1)).max(range.first.0));
     let rows = core.ledgers.rows(ledger, range.first, last);
-    let mut wanted = Vec::new();
+    let mut wanted = Vec::with_capacity((last.0 - range.first.0) as usize + 1);
     let mut bytes = 0;
     for id in (range.first.0..=last.0).map(EntryId) {
         if bytes >= bytes_max && !wanted.is_empty() {
@@ -91,27 +99,28 @@ pub(crate) fn fetch(
     view: View,
     request: &ReadRequest,
     wanted: &[Wanted],
-) -> Vec<Got> {
+) -> Fetched {
     let ReadRequest { ledger, range, bytes_max, .. } = *request;
     if request.deadline <= Instant::now() {
-        return vec![Got::Unknown(Unknown::Timeout)]; // its caller has left, and others wait for the disk
+        // Its caller has left, and others wait for the disk.
+        return Fetched::Entries(vec![Got::Unknown(Unknown::Timeout)]);
     }
     let mut unknown = wanted.iter().filter_map(|wanted| match wanted {
         Wanted::Unknown(id) => Some(*id),
         _ => None,
     });
     let found = match (unknown.next(), unknown.next_back()) {
-        (None, _) => Ok(BTreeMap::new()),
+        (None, _) => Ok(Vec::new()),
         (Some(first), last) => {
-            look_up(shared, view, ledger, first, last.unwrap_or(first), Hidden::Fail)
+            look_up_in_order(shared, view, ledger, first, last.unwrap_or(first), Hidden::Fail)
         }
     };
     let row = |wanted: &Wanted| match (wanted, &found) {
         (Wanted::At(id, row), _) => Some((*id, *row)),
-        (Wanted::Unknown(id), Ok(found)) => found.get(id).map(|row| (*id, *row)),
+        (Wanted::Unknown(id), Ok(found)) => row_of(found, *id).map(|row| (*id, row)),
         _ => None,
     };
-    let (mut rows, mut bytes, mut count) = (Vec::new(), 0, 0);
+    let (mut rows, mut bytes, mut count) = (Vec::with_capacity(wanted.len()), 0, 0);
     while count < wanted.len() && (count == 0 || bytes < bytes_max) {
         if let Some((_, row)) = row(&wanted[count]) {
             bytes += payload_bytes(&row);
@@ -119,10 +128,18 @@ pub(crate) fn fetch(
         }
         count += 1;
     }
-    let (reads, read_bytes) = spans::read(shared, &rows);
-    shared.metrics.read_bytes.inc_by(read_bytes);
+    let filled = Filled::read(shared, &rows);
+    shared.metrics.read_bytes.inc_by(filled.bytes());
     let damaged = shared.core().ledgers.damaged(ledger, range.first, range.last);
-    let mut reads = reads.into_iter();
+    let is_expected = |index: usize, stored: &[u8]| {
+        let id = EntryId(range.first.0 + index as u64);
+        Entry::identify(stored) == Some((ledger, id, rows[index].digest))
+    };
+    let may_be_run = !request.verify && damaged.is_empty() && rows.len() == count && count > 0;
+    if may_be_run && let Some(places) = filled.places(is_expected) {
+        return Fetched::Run(filled.into_run(shared, places));
+    }
+    let mut reads = filled.into_entries(shared).into_iter();
     let got =
         |wanted: &Wanted| match (row(wanted).and_then(|row| Some((row, reads.next()?))), &found) {
             (Some(((id, row), Err(error))), _) if error.kind() == io::ErrorKind::NotFound => {
@@ -138,7 +155,7 @@ pub(crate) fn fetch(
             }
             (None, _) => Got::Missing,
         };
-    wanted[..count].iter().map(got).collect()
+    Fetched::Entries(wanted[..count].iter().map(got).collect())
 }
 
 /// Reads an entry whose file was released after its row was looked up. The entry is now in a run.

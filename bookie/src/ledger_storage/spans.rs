@@ -6,7 +6,8 @@
 use std::{io, ops::Range};
 
 use bytes::Bytes;
-use geminga_runtime::disk::{BLOCK_BYTES, is_refusal};
+use geminga_ledger::bookie_rpc::EntryRun;
+use geminga_runtime::disk::{BLOCK_BYTES, Buffer, is_refusal};
 
 use crate::{
     fencing::Row,
@@ -38,41 +39,93 @@ impl Span {
     }
 }
 
+/// The buffer after the calls to the disk.
+pub(crate) struct Filled<'a> {
+    rows: &'a [Row],
+    spans: Vec<Span>,
+    /// The bytes read for each span.
+    lengths: Vec<io::Result<usize>>,
+    buffer: Buffer,
+}
+
 /// Returns the bytes of each row, which are cut short where its file ends, and the number of bytes read for them.
 pub(crate) fn read(shared: &BookieState, rows: &[Row]) -> (Vec<io::Result<Bytes>>, u64) {
-    let piece_bytes = shared.scheduler.piece_bytes();
-    let spans = plan(rows, piece_bytes.min(LONG_BYTES));
-    let mut buffer = shared.buffers.take(spans.last().map_or(0, |last| last.at + last.len()));
-    let filled = fill(shared, &spans, piece_bytes, &mut buffer);
-    let buffer = buffer.freeze();
-    let mut found: Vec<io::Result<Bytes>> = Vec::with_capacity(rows.len());
-    let mut bytes = 0;
-    for (span, filled) in spans.into_iter().zip(filled) {
-        match (filled, &rows[span.rows]) {
-            (Ok(filled), rows) => {
-                bytes += filled as u64;
-                let place =
-                    |position| span.at + filled.min((position - span.positions.start) as usize);
-                let slice = |row: &Row| Ok(buffer.slice(place(row.position)..place(end(row))));
-                found.extend(rows.iter().map(slice));
+    let filled = Filled::read(shared, rows);
+    let bytes = filled.bytes();
+    (filled.into_entries(shared), bytes)
+}
+
+impl<'a> Filled<'a> {
+    pub(crate) fn read(shared: &BookieState, rows: &'a [Row]) -> Self {
+        let piece_bytes = shared.scheduler.piece_bytes();
+        let spans = plan(rows, piece_bytes.min(LONG_BYTES));
+        let mut buffer = shared.buffers.take(spans.last().map_or(0, |last| last.at + last.len()));
+        let lengths = fill(shared, &spans, piece_bytes, &mut buffer);
+        Self { rows, spans, lengths, buffer }
+    }
+
+    /// The number of bytes that were read.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.lengths.iter().flatten().map(|length| *length as u64).sum()
+    }
+
+    /// The place of each row in the buffer. None unless all were read whole, and `is_expected` holds for the index and the bytes of each.
+    pub(crate) fn places(
+        &self,
+        is_expected: impl Fn(usize, &[u8]) -> bool,
+    ) -> Option<Vec<Range<usize>>> {
+        let mut places = Vec::with_capacity(self.rows.len());
+        for (span, length) in self.spans.iter().zip(&self.lengths) {
+            let read_to = span.at + *length.as_ref().ok()?;
+            for index in span.rows.clone() {
+                let row = &self.rows[index];
+                let start = span.at + (row.position - span.positions.start) as usize;
+                let place = start..start + row.length as usize;
+                if place.end > read_to || !is_expected(index, &self.buffer[place.clone()]) {
+                    return None;
+                }
+                places.push(place);
             }
-            (Err(error), rows) if is_refusal(&error) => {
-                found.extend(
-                    rows.iter().map(|_| Err(io::Error::new(error.kind(), error.to_string()))),
-                );
-            }
-            (Err(error), [row]) if span.positions == (row.position..end(row)) => {
-                found.push(Err(error))
-            }
-            // One bad block must not make its neighbours unreadable.
-            (Err(_), rows) => found.extend(rows.iter().map(|row| read_one(shared, row))),
         }
+        Some(places)
     }
-    let wanted: usize = found.iter().flatten().map(Bytes::len).sum();
-    if buffer.len() > wanted + wanted / 8 {
-        pack(shared, &mut found, wanted);
+
+    /// The entries at these [places](Self::places).
+    pub(crate) fn into_run(self, shared: &BookieState, places: Vec<Range<usize>>) -> EntryRun {
+        EntryRun::new(self.buffer, places, &shared.buffers)
     }
-    (found, bytes)
+
+    /// The bytes of each row, which are cut short where its file ends.
+    pub(crate) fn into_entries(self, shared: &BookieState) -> Vec<io::Result<Bytes>> {
+        let Self { rows, spans, lengths, buffer } = self;
+        let buffer = buffer.freeze();
+        let mut found: Vec<io::Result<Bytes>> = Vec::with_capacity(rows.len());
+        for (span, filled) in spans.into_iter().zip(lengths) {
+            match (filled, &rows[span.rows]) {
+                (Ok(filled), rows) => {
+                    let place =
+                        |position| span.at + filled.min((position - span.positions.start) as usize);
+                    let slice = |row: &Row| Ok(buffer.slice(place(row.position)..place(end(row))));
+                    found.extend(rows.iter().map(slice));
+                }
+                (Err(error), rows) if is_refusal(&error) => {
+                    found.extend(
+                        rows.iter().map(|_| Err(io::Error::new(error.kind(), error.to_string()))),
+                    );
+                }
+                (Err(error), [row]) if span.positions == (row.position..end(row)) => {
+                    found.push(Err(error))
+                }
+                // One bad block must not make its neighbours unreadable.
+                (Err(_), rows) => found.extend(rows.iter().map(|row| read_one(shared, row))),
+            }
+        }
+        let wanted: usize = found.iter().flatten().map(Bytes::len).sum();
+        if buffer.len() > wanted + wanted / 8 {
+            pack(shared, &mut found, wanted);
+        }
+        found
+    }
 }
 
 /// Returns the bytes read for each span.

@@ -190,10 +190,10 @@ impl<R: TableRow> Table<R> {
         last: EntryId,
     ) -> io::Result<Vec<R>> {
         let (from, to) = ((ledger, first), (ledger, last));
-        let mut found = Vec::new();
         // Rows with this ledger and entry may start in the block before the first block that begins with them.
         let start = self.first_keys.partition_point(|key| *key < from).saturating_sub(1);
         let end = self.first_keys.partition_point(|key| *key <= to);
+        let mut found = Vec::with_capacity(end.saturating_sub(start) * Self::ROWS_PER_BLOCK);
         for block in (start..end).step_by(READ_BLOCKS) {
             let rows = self.blocks(block, READ_BLOCKS.min(end - block))?.into_iter().flatten();
             found.extend(rows.filter(|row| from <= row.place() && row.place() <= to));
