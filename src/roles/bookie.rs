@@ -9,7 +9,10 @@ use geminga_bookie::{Bookie, BookieConfig, CookieError, Ended, StartError};
 use geminga_cli::{Code, Failure, Global};
 use geminga_ledger::{
     RpcMetrics,
-    bookie_rpc::serve::{ServeConfig, serve},
+    bookie_rpc::{
+        remote::RemoteConfig,
+        serve::{ServeConfig, serve},
+    },
 };
 use geminga_runtime::{tls, watch};
 use tokio::net::TcpListener;
@@ -39,7 +42,10 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let listener = bind(&process, process.settings.parse("bookie.listen")?).await?;
     let (address, mut first_listener) = (listener.local_addr()?, Some(listener));
     let config = bookie_config(&process.settings, &id, address)?;
-    let peers = remote_bookies(&process, &cluster, &process.tasks.child("peers"));
+    // All bookies repair each other, and must not use up the connections that each of them allows.
+    let to_peers =
+        RemoteConfig { add_connections: 1, ..process.memory.bookie_connections(&cluster.id) };
+    let peers = remote_bookies(&process, to_peers, &process.tasks.child("peers"));
     let mut volumes = volume_set(&process, directories, &config, peers.clone());
     let recovery = config.runs_auto_recovery.then(|| AutoRecovery::new(&process, peers));
     let rpc_metrics = process.registry.with(|registry| {

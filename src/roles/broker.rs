@@ -54,7 +54,8 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
     let cold = cold_storage(&process.settings, &cluster.id)?;
     let (lease_status_setter, lease_status) = LeaseStatus::new();
 
-    let bookies = remote_bookies(&process, &cluster, &process.tasks);
+    let bookies =
+        remote_bookies(&process, process.memory.bookie_connections(&cluster.id), &process.tasks);
     let client = LedgerClient::new(LedgerClientParts {
         store: process.store.clone(),
         bookies,

@@ -553,12 +553,9 @@ pub(crate) async fn store_seen(
 }
 
 /// The bookies of the cluster over the network.
-fn remote_bookies(process: &Process, cluster: &Cluster, tasks: &Tasks) -> SharedBookies {
+fn remote_bookies(process: &Process, config: RemoteConfig, tasks: &Tasks) -> SharedBookies {
     Arc::new(RemoteBookies::new(
-        RemoteConfig {
-            links: process.access.links.clone(),
-            ..process.memory.bookie_connections(&cluster.id)
-        },
+        RemoteConfig { links: process.access.links.clone(), ..config },
         Directory::start(process.store.clone(), tasks),
         process.random.fork(),
         tasks.child("bookie connections"),

@@ -1,4 +1,4 @@
-//! Bookies in other processes. Each has connections for adds, chosen by ledger, and one for reads, so that no ack waits behind a
+//! Bookies in other processes. Each has connections for adds and as many for reads, chosen by ledger, so that no ack waits behind a
 //! large answer. A connection is opened when something is to be sent.
 //!
 //! ```text
@@ -35,9 +35,9 @@ use super::{
 };
 use crate::metrics::RpcMetrics;
 
-/// A process opens one connection for adds to a bookie for this many cores, up to [`ADD_CONNECTIONS_MAX`].
+/// A process opens one connection for adds to a bookie for this many cores, up to [`ADD_CONNECTIONS_MAX`], and as many for reads.
 const CORES_PER_CONNECTION: usize = 4;
-pub(super) const ADD_CONNECTIONS_MAX: usize = 4;
+pub(super) const ADD_CONNECTIONS_MAX: usize = 16;
 
 /// Settings of the connections to bookies.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub struct RemoteConfig {
     /// A bookie of another cluster refuses the connection.
     pub cluster_id: String,
     pub links: Links,
-    /// The connections to each bookie over which adds are spread.
+    /// The connections to each bookie over which adds are spread. Reads have as many more.
     pub add_connections: usize,
     /// Bytes queued for one bookie and on their way to it; beyond that a request is answered `Unknown(Busy)` at once.
     pub bytes_max: usize,
@@ -139,7 +139,7 @@ impl Bookies for RemoteBookies {
 #[derive(Debug)]
 struct Handle {
     adds: Vec<Arc<Link>>,
-    reads: Arc<Link>,
+    reads: Vec<Arc<Link>>,
 }
 
 impl Handle {
@@ -148,11 +148,12 @@ impl Handle {
         let (bytes, answers) = (Default::default(), Default::default());
         let peer = Arc::new(Peer { incarnation, shared, bytes, answers });
         let link = || Arc::new(Link { peer: Arc::clone(&peer), state: Mutex::default() });
-        Self { adds: (0..count).map(|_| link()).collect(), reads: link() }
+        let links = || (0..count).map(|_| link()).collect::<Vec<_>>();
+        Self { adds: links(), reads: links() }
     }
 
     fn is_connected(&self) -> bool {
-        self.adds.iter().chain([&self.reads]).any(|link| Arc::strong_count(link) > 1)
+        self.adds.iter().chain(&self.reads).any(|link| Arc::strong_count(link) > 1)
     }
 
     #[inline]
@@ -164,15 +165,21 @@ impl Handle {
             Request::Fence(FenceRequest { ledger, .. })
             | Request::WriteLac { ledger, .. }
             | Request::ReadLac { ledger, .. } => self.link_of(*ledger),
-            Request::Read(_) | Request::List { .. } | Request::Ledgers { .. } => &self.reads,
+            // A bookie lets each connection run some fencing reads beyond its budget.
+            Request::Read(read) if !read.fence => &self.reads[self.place_of(read.ledger)],
+            Request::Read(_) | Request::List { .. } | Request::Ledgers { .. } => &self.reads[0],
         };
         link.send(request, waiter);
     }
 
-    /// Hashes the id, because the busy ledgers may be every second one.
     fn link_of(&self, ledger: LedgerId) -> &Arc<Link> {
+        &self.adds[self.place_of(ledger)]
+    }
+
+    /// Hashes the id, because the busy ledgers may be every second one.
+    fn place_of(&self, ledger: LedgerId) -> usize {
         let hash = ledger.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        &self.adds[((hash * self.adds.len() as u64) >> 32) as usize]
+        ((hash * self.adds.len() as u64) >> 32) as usize
     }
 
     /// The request is in its place in the queue when this returns.
@@ -220,7 +227,7 @@ impl BookieRpc for Handle {
     }
 
     fn answers(&self) -> u64 {
-        self.reads.peer.answers.load(Ordering::Relaxed)
+        self.reads[0].peer.answers.load(Ordering::Relaxed)
     }
 
     fn list(

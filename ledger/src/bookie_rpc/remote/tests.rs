@@ -412,6 +412,29 @@ async fn the_adds_of_tasks_that_are_ready_together_share_frames_both_ways() {
 }
 
 #[tokio::test]
+async fn reads_are_spread_over_connections_by_ledger_unless_they_fence() {
+    let server = Server::start(Arc::new(MemoryBookie::new(ME)), "127.0.0.1:0").await;
+    let bookies = client_of(&server.address);
+    let remote = bookies.bookie(ME);
+    for (fence, connections) in [(true, 1), (false, 2)] {
+        for ledger in 0..30_u64 {
+            let request = ReadRequest {
+                to: ME,
+                ledger: LedgerId(2 * ledger),
+                range: EntryRange { first: EntryId(0), last: EntryId(0) },
+                fence,
+                verify: false,
+                bytes_max: 1,
+                deadline: Instant::now() + Duration::from_secs(60),
+            };
+            let answer = remote.read(request).await;
+            assert_eq!(answer.entries, [crate::bookie_rpc::EntryAnswer::Absent]);
+        }
+        assert_eq!(bookies.shared.metrics.connections.get(), connections);
+    }
+}
+
+#[tokio::test]
 async fn an_add_is_acknowledged_while_the_answer_to_a_read_is_stuck() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let remote = client_of(&listener.local_addr().expect("bound").to_string()).bookie(ME);

@@ -17,7 +17,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Held, Server};
+use super::{Held, Server, USUAL_ENTRY_BYTES_MAX};
 use crate::bookie_rpc::{
     AddAnswer, AddReply, AddRequest, Adds, EntryAnswer, ReadRequest, RunAnswer,
     frame::{Frame, FrameError, Inbox, Kind, Outbox},
@@ -35,6 +35,8 @@ const READS_WAITING_MAX: usize = 1_024;
 /// The reads that a connection whose answers are all written may run, whatever the others hold. Fencing reads also wait for a sync.
 const READS_MIN: usize = 4;
 const FENCING_READS_MIN: usize = 16;
+/// With so much beyond the budget for answers, a connection runs one plain read at a time. Each broker may have many connections.
+const EXCESS_BYTES_MAX: usize = 32 * USUAL_ENTRY_BYTES_MAX;
 /// The bytes charged in advance for an answer with a list. Most are far smaller.
 const LIST_BYTES: usize = 64 * 1024;
 /// The most answers that are processed before the socket is served again.
@@ -311,7 +313,9 @@ impl<'a> Connection<'a> {
             let capacity = self.shared.config.connection_bytes_max / 2;
             let fits = next.fence || own + read_charge(next) <= capacity;
             let least = if next.fence { FENCING_READS_MIN } else { READS_MIN };
-            let is_granted = self.reads_running < least && !self.outbox.has_remaining();
+            let is_granted = self.reads_running < least
+                && !self.outbox.has_remaining()
+                && (next.fence || self.shared.answers.excess() < EXCESS_BYTES_MAX);
             if own > 0 && !(fits && (is_granted || self.shared.answers.has_capacity())) {
                 return Ok(());
             }

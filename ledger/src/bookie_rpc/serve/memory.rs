@@ -37,6 +37,11 @@ impl InFlight {
         self.held.load(Ordering::Acquire) < self.limit
     }
 
+    /// The bytes that are held beyond the limit.
+    pub(super) fn excess(&self) -> usize {
+        self.held.load(Ordering::Acquire).saturating_sub(self.limit)
+    }
+
     /// Waits while the limit is reached. Cancel-safe.
     pub(super) async fn capacity(&self) {
         loop {

@@ -74,7 +74,7 @@ impl ServeConfig {
         Self {
             cluster_id: cluster_id.into(),
             links: Links::default(),
-            connections_max: NODES_MAX * (ADD_CONNECTIONS_MAX + 1),
+            connections_max: NODES_MAX * 2 * ADD_CONNECTIONS_MAX,
             connection_bytes_max: 64 * 1024 * 1024,
             total_bytes_max: 512 * 1024 * 1024,
             answers_bytes_max: 1024 * 1024 * 1024,

@@ -242,6 +242,20 @@ async fn a_running_read_counts_with_the_largest_entry_and_each_connection_can_ru
 }
 
 #[tokio::test(start_paused = true)]
+async fn far_beyond_the_budget_a_connection_runs_one_read_at_a_time() {
+    let (silent, mut calls) = ScriptedBookies::new();
+    let shared = shared(silent.bookie(ME), |config| config.answers_bytes_max = 1);
+    let mut running = Vec::new();
+    for expected in [4, 4, 4, 4, 4, 4, 4, 4, 1, 1] {
+        let (mut stream, ended) = connect(&shared, 1 << 20);
+        stream.write_all(&bytes((0..50).map(|n| read(n, n, false, 1)))).await.expect("open");
+        let arrived = settle(&mut calls).await;
+        assert_eq!(arrived.len(), expected);
+        running.push((stream, ended, arrived));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_count_for_more_only_after_an_unusually_large_entry() {
     let shared = shared(Arc::new(MemoryBookie::new(ME)), |_| {});
     let ((mut stream, _ended), mut inbox) = (connect(&shared, 1 << 20), Inbox::default());
