@@ -27,10 +27,9 @@ use std::{
 use futures::future::join_all;
 use geminga_bookie::{
     AutoRecoveryMetrics, Bookie, BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS,
-    READ_THREADS,
     auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts},
     config::journal_file_bytes,
-    open_directory,
+    open_directory, read_threads,
 };
 use geminga_broker::{
     Broker, BrokerConfig, BrokerParts, ColdStorage, ColdStorageConfig, ColdStorageError,
@@ -419,7 +418,7 @@ async fn start_bookie(
     Bookie::start(BookieParts {
         disk: Arc::new(disk),
         journal_io: Io::thread(&format!("journal-{number}")),
-        read_io: Io::threads(&format!("read-{number}"), READ_THREADS),
+        read_io: Io::threads(&format!("read-{number}"), read_threads()),
         maintenance_io: Io::threads(&format!("maintenance-{number}"), MAINTENANCE_THREADS),
         store: common.store.clone(),
         clock: common.clock.clone(),

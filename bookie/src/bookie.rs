@@ -24,10 +24,18 @@ use crate::{
     store_changes, unconfirmed,
 };
 
-/// Threads that read entries.
+/// The fewest threads that read entries from a disk.
 pub const READ_THREADS: usize = 4;
+const READ_THREADS_MAX: usize = 64;
 /// Threads for a checkpoint, for writing a run, and for encoding its next group, so that none waits for another.
 pub const MAINTENANCE_THREADS: usize = 3;
+
+/// The threads that read entries from each disk: one for each core, within bounds. Each has one call at the device.
+#[must_use]
+pub fn read_threads() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    cores.clamp(READ_THREADS, READ_THREADS_MAX)
+}
 
 /// A running bookie; clones are handles to the same one. It implements
 /// [`BookieRpc`](geminga_ledger::bookie_rpc::BookieRpc). Dropping handles does not stop it.

@@ -91,7 +91,7 @@ mod rpc;
 mod volumes;
 
 pub use auto_recovery::{AutoRecoveryConfig, AutoRecoveryParts, MisplacedCount};
-pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS};
+pub use bookie::{Bookie, MAINTENANCE_THREADS, READ_THREADS, read_threads};
 pub use config::{BookieConfig, DiskLimits};
 pub use cookie::{CookieError, DiskPosition, INCARNATION_COUNTER};
 pub use directory::open_directory;

@@ -3,8 +3,8 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use geminga_bookie::{
-    BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS, Place, READ_THREADS, VolumeSet,
-    Volumes, config::journal_file_bytes, crash_points::CrashPoints, open_directory,
+    BookieConfig, BookieMetrics, BookieParts, MAINTENANCE_THREADS, Place, VolumeSet, Volumes,
+    config::journal_file_bytes, crash_points::CrashPoints, open_directory, read_threads,
 };
 use geminga_ledger::bookie_rpc::SharedBookies;
 use geminga_metadata::SharedStore;
@@ -81,7 +81,7 @@ impl Volumes for Directories {
         Ok(BookieParts {
             disk: directory,
             journal_io: Io::thread("journal"),
-            read_io: Io::threads("read", READ_THREADS),
+            read_io: Io::threads("read", read_threads()),
             maintenance_io: Io::threads("maintenance", MAINTENANCE_THREADS),
             store: self.store.clone(),
             clock: self.clock.clone(),
