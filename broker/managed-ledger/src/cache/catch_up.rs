@@ -5,8 +5,9 @@
 //! | passed | passed | needed   | needed | requested | requested |
 //!                   |    ^ a reader, and its window             |
 //! ```
-//! Passed runs serve other readers and redeliveries for a short time, and are evicted first. Segments are spread over shards, each
-//! with its own lock. The memory bound and the order of eviction span all shards.
+//! Passed runs serve other readers and redeliveries for a short time, and are evicted first. Those that no reader is behind are
+//! *spent*, and only a few of them are kept: their buffers then take the next fetches, so a lone reader touches little more than its
+//! window. Segments are spread over shards, each with its own lock. The memory bound and the order of eviction span all shards.
 
 mod ahead;
 mod shard;
@@ -45,6 +46,9 @@ use super::{Collected, RunSlice};
 /// After this time without a read, a needed run counts as passed, and a passed run or a reader expires.
 const KEPT: Duration = Duration::from_secs(10);
 const SHARDS: usize = 16;
+/// Spent runs take this part of the cache, or so many bytes if that is more.
+const SPENT_PART: u64 = 64;
+const SPENT_BYTES_MIN: u64 = 4 << 20;
 /// The fewest misses that may read objects at the same time.
 const OBJECT_MISSES_MIN: u64 = 4;
 
@@ -76,6 +80,7 @@ struct Shard {
     contents: Mutex<Contents>,
     bytes: AtomicU64,
     needed_bytes: AtomicU64,
+    spent_bytes: AtomicU64,
     windows: AtomicU64,
     /// The rank of the run to evict next; 0 if it has none.
     victim: AtomicU64,
@@ -213,6 +218,7 @@ impl CatchUpCache {
             let (position, mut progress) = reader.unwrap_or((next, Default::default()));
             let old = read.of_runs().take_while(|batch| batch.end <= position);
             let new_bytes = bytes - old.map(|batch| batch.memory).sum::<u64>();
+            progress.is_shared |= reader.is_some() && 2 * new_bytes < bytes;
             let of_run = contents.before(log, next).and_then(|(_, run)| run.batch_bytes());
             let batch_bytes = of_run.unwrap_or(average);
             let step = Step { source, batch_bytes, bytes, new_bytes, has_waited, burst_bytes };
@@ -228,6 +234,7 @@ impl CatchUpCache {
             let (at, free) = contents.mark(log, position.min(from)..reached, window_bytes, now)?;
             self.fill(contents, (log, at), window.filter(|_| at < end)?, free)
         });
+        self.evict();
         Noted { ahead, throttled_bytes }
     }
 
@@ -263,14 +270,20 @@ impl CatchUpCache {
         Some(ReadAhead { fetching, raised, batch_bytes })
     }
 
-    /// Evicts runs until the cache is within its bound. The caller holds no lock.
+    /// Evicts runs until the cache is within its bound, and the spent runs within theirs. The caller holds no lock.
     fn evict(&self) {
         let rank = |shard: &&Shard| shard.victim.load(Ordering::Relaxed);
-        while self.bytes() > self.bytes_max
-            && let Some(shard) = self.shards.iter().filter(|shard| rank(shard) > 0).min_by_key(rank)
-        {
+        let spent_max = (self.bytes_max / SPENT_PART).max(SPENT_BYTES_MIN);
+        loop {
+            let is_full = self.bytes() > self.bytes_max;
+            if !is_full && self.sum(|shard| &shard.spent_bytes) <= spent_max {
+                return;
+            }
+            let victim = self.shards.iter().filter(|shard| rank(shard) > 0).min_by_key(rank);
+            let Some(shard) = victim else { return };
             let _freed_without_the_lock = shard.change(|contents| {
-                let (_, key) = contents.queues.victim()?;
+                let queues = &contents.queues;
+                let (_, key) = if is_full { queues.victim()? } else { queues.spent.oldest()? };
                 contents.remove(key)
             });
         }
@@ -296,7 +309,9 @@ impl Shard {
         let mut contents = self.contents.lock();
         let result = change(&mut contents);
         let queues = &contents.queues;
-        self.bytes.store(queues.needed.bytes + queues.passed.bytes, Ordering::Relaxed);
+        let bytes = queues.needed.bytes + queues.passed.bytes + queues.spent.bytes;
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.spent_bytes.store(queues.spent.bytes, Ordering::Relaxed);
         self.needed_bytes.store(queues.needed.bytes, Ordering::Relaxed);
         self.windows.store(contents.windows as u64, Ordering::Relaxed);
         self.victim.store(queues.victim().map_or(0, |(rank, _)| rank), Ordering::Relaxed);

@@ -24,6 +24,8 @@ const RUNS_AHEAD_MAX: usize = 256;
 const NEW_READERS_MAX: usize = 2_048;
 /// A reader may skip this many times the offsets of its read, such as acknowledged messages.
 const SKIPPED_READS_MAX: u64 = 4;
+/// A run of larger batches is never spent: a single one would displace all others, and costs much to fetch again.
+const SPENT_BATCH_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Contents {
@@ -42,8 +44,19 @@ pub(super) struct Contents {
 pub(super) struct Queues {
     pub(super) needed: Queue,
     pub(super) passed: Queue,
+    pub(super) spent: Queue,
     /// Shared by all shards, so that their oldest runs can be compared.
     turns: Arc<AtomicU64>,
+}
+
+/// The queue of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Use {
+    /// A reader is in it, or has it in its window.
+    Needed,
+    Passed,
+    /// It is passed, and no known reader of its log is behind it.
+    Spent,
 }
 
 /// Runs by their last use.
@@ -61,7 +74,7 @@ pub(super) struct Run {
     bytes: u64,
     /// A read ahead has begun at its end. If that fails, the reader meets the error itself.
     pub(super) is_continued: bool,
-    is_needed: bool,
+    usage: Use,
     /// Its key in the queue.
     turn: u64,
     used_at: Instant,
@@ -144,10 +157,9 @@ impl Contents {
             let count = fetched[place..].partition_point(|batch| batch.base_offset < end);
             let batches = fetched.part(place..place + count);
             let bytes = batches.memory();
-            let (is_continued, is_needed) = (false, false);
-            let mut run =
-                Run { end, batches, bytes, is_continued, is_needed, turn: 0, used_at: now };
-            self.queues.enqueue(key, &mut run, true, now);
+            let (is_continued, usage) = (false, Use::Passed);
+            let mut run = Run { end, batches, bytes, is_continued, usage, turn: 0, used_at: now };
+            self.queues.enqueue(key, &mut run, Use::Needed, now);
             self.runs.insert(key, run);
             (from, place) = (end, place + count);
         }
@@ -196,13 +208,27 @@ impl Contents {
     ) -> Option<(Offset, u64)> {
         let keys = (log, self.start_before(log, passed.start))..=(log, Offset(u64::MAX));
         let (mut at, mut free, mut runs_ahead) = (passed.end, window_bytes.unwrap_or(0), 0);
+        let mut readers = self.readers.range((log, Offset(0))..=(log, Offset(u64::MAX)));
+        let hindmost = match readers.next() {
+            Some((_, (progress, _))) if progress.is_shared => Offset(0),
+            Some((key, _)) => key.1,
+            None => Offset(u64::MAX),
+        };
         for (key, run) in self.runs.range_mut(keys) {
             if key.1 > at {
                 break;
             }
-            let is_needed = run.end > passed.end && (run.is_needed || window_bytes.is_some());
-            if !(is_needed && run.is_needed) || now - run.used_at >= REFRESHED_AFTER {
-                self.queues.enqueue(*key, run, is_needed, now);
+            let was_needed = run.usage == Use::Needed;
+            let is_needed = run.end > passed.end && (was_needed || window_bytes.is_some());
+            let usage = if is_needed {
+                Use::Needed
+            } else if hindmost < run.end || run.batch_bytes() > Some(SPENT_BATCH_BYTES_MAX) {
+                Use::Passed
+            } else {
+                Use::Spent
+            };
+            if !(is_needed && was_needed) || now - run.used_at >= REFRESHED_AFTER {
+                self.queues.enqueue(*key, run, usage, now);
             }
             if is_needed {
                 (at, free, runs_ahead) = (run.end, free.saturating_sub(run.bytes), runs_ahead + 1);
@@ -221,15 +247,17 @@ impl Contents {
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
-        while let Some((_, key)) = self.queues.passed.oldest()
-            && self.runs.get(&key).is_some_and(|run| now - run.used_at >= KEPT)
-        {
-            self.remove(key);
+        for usage in [Use::Spent, Use::Passed] {
+            while let Some((_, key)) = self.queues.of(usage).oldest()
+                && self.runs.get(&key).is_some_and(|run| now - run.used_at >= KEPT)
+            {
+                self.remove(key);
+            }
         }
         while let Some((_, key)) = self.queues.needed.oldest()
             && let Some(run) = self.runs.get_mut(&key).filter(|run| now - run.used_at >= KEPT)
         {
-            self.queues.enqueue(key, run, false, now);
+            self.queues.enqueue(key, run, Use::Passed, now);
         }
     }
 
@@ -252,24 +280,33 @@ impl Contents {
 }
 
 impl Queues {
-    /// The run to evict next, with its rank among those of all shards: passed before needed, then the oldest first.
+    /// The run to evict next, with its rank among those of all shards: spent, passed, needed, and in each the oldest first.
     pub(super) fn victim(&self) -> Option<(u64, Key)> {
         let needed = || self.needed.oldest().map(|(turn, key)| ((1 << 63) + turn, key));
-        self.passed.oldest().or_else(needed)
+        let passed = || self.passed.oldest().map(|(turn, key)| ((1 << 62) + turn, key));
+        self.spent.oldest().or_else(passed).or_else(needed)
+    }
+
+    fn of(&mut self, usage: Use) -> &mut Queue {
+        match usage {
+            Use::Needed => &mut self.needed,
+            Use::Passed => &mut self.passed,
+            Use::Spent => &mut self.spent,
+        }
     }
 
     /// Moves a run to the end of one of the queues.
-    fn enqueue(&mut self, key: Key, run: &mut Run, is_needed: bool, now: Instant) {
+    fn enqueue(&mut self, key: Key, run: &mut Run, usage: Use, now: Instant) {
         self.remove(run);
         run.turn = self.turns.fetch_add(1, Ordering::Relaxed) + 1;
-        (run.is_needed, run.used_at) = (is_needed, now);
-        let queue = if is_needed { &mut self.needed } else { &mut self.passed };
+        (run.usage, run.used_at) = (usage, now);
+        let queue = self.of(usage);
         queue.runs.insert(run.turn, key);
         queue.bytes += run.bytes;
     }
 
     fn remove(&mut self, run: &Run) {
-        let queue = if run.is_needed { &mut self.needed } else { &mut self.passed };
+        let queue = self.of(run.usage);
         if queue.runs.remove(&run.turn).is_some() {
             queue.bytes -= run.bytes;
         }
@@ -277,7 +314,7 @@ impl Queues {
 }
 
 impl Queue {
-    fn oldest(&self) -> Option<(u64, Key)> {
+    pub(super) fn oldest(&self) -> Option<(u64, Key)> {
         self.runs.first_key_value().map(|(turn, key)| (*turn, *key))
     }
 }

@@ -109,3 +109,35 @@ async fn segments_share_the_bound_but_no_lock() {
     fill(&cache, 10..20);
     assert_eq!((read(&cache, 0, 100).0, cache.bytes()), (vec![0, 10], 2_000));
 }
+
+#[tokio::test(start_paused = true)]
+async fn passed_runs_are_freed_soon_unless_a_reader_is_behind_them() {
+    const RUN_OFFSETS: u64 = 1_000;
+    const RUN_BYTES: u64 = 100_000;
+    for has_follower in [false, true] {
+        let cache = Arc::new(CatchUpCache::new(64 << 20));
+        fill(&cache, 0..10);
+        if has_follower {
+            assert_eq!(read(&cache, 0, 10).0, [0]);
+        }
+        for base in (100..200).map(|n| n * RUN_OFFSETS) {
+            fill(&cache, base..base + RUN_OFFSETS);
+            assert_eq!(read(&cache, base, RUN_OFFSETS as usize).0.len(), 100);
+        }
+        let kept = if has_follower { 100 } else { SPENT_BYTES_MIN / RUN_BYTES };
+        assert_eq!(cache.bytes(), 1_000 + kept * RUN_BYTES);
+        assert_eq!(read(&cache, 199 * RUN_OFFSETS, 10).0.len(), 1, "the newest serve redeliveries");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_that_keep_in_step_leave_their_runs_to_each_other() {
+    let cache = Arc::new(CatchUpCache::new(64 << 20));
+    for base in (0..100_000).step_by(1_000) {
+        fill(&cache, base..base + 1_000);
+        for _reader in 0..2 {
+            assert_eq!(read(&cache, base, 1_000).0.len(), 100);
+        }
+    }
+    assert_eq!(cache.bytes(), 100 * 100_000);
+}

@@ -63,6 +63,8 @@ pub(super) struct Progress {
     pub(super) distance: u64,
     /// Whether it would have a window if it were the only reader.
     pub(super) wants_window: bool,
+    /// It has repeated a read, so it may be several readers that keep in step.
+    pub(super) is_shared: bool,
     window_bytes: u64,
     /// The end of the log at its last read, and the offsets that it lacks to be twice as fast as that end.
     log_end: Option<Offset>,
