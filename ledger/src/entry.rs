@@ -199,14 +199,27 @@ impl Entry {
     }
 
     fn compute_digest(&self) -> u32 {
-        CHECKSUMMED.set(CHECKSUMMED.get() + self.payload.len() as u64);
-        geminga_runtime::counts::CHECKSUMMED_BYTES.add(self.payload.len() as u64);
-        let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-        crc.update(&self.header()[..ENTRY_HEADER_BYTES - 4]);
-        crc.update(&self.payload.head);
-        crc.update(&self.payload.body);
-        crc.finalize() as u32
+        digest_of(&self.header(), &self.payload.head, &self.payload.body)
     }
+
+    /// Whether the bytes are the encoding of this entry, with the right digest.
+    pub(crate) fn is_encoding_of(bytes: &[u8], ledger: LedgerId, id: EntryId) -> bool {
+        Self::identify(bytes).is_some_and(|(its_ledger, its_id, digest)| {
+            let (header, payload) = bytes.split_at(ENTRY_HEADER_BYTES);
+            (its_ledger, its_id) == (ledger, id) && digest_of(header, &[], payload) == digest
+        })
+    }
+}
+
+fn digest_of(header: &[u8], head: &[u8], body: &[u8]) -> u32 {
+    let bytes = (head.len() + body.len()) as u64;
+    CHECKSUMMED.set(CHECKSUMMED.get() + bytes);
+    geminga_runtime::counts::CHECKSUMMED_BYTES.add(bytes);
+    let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    crc.update(&header[..ENTRY_HEADER_BYTES - 4]);
+    crc.update(head);
+    crc.update(body);
+    crc.finalize() as u32
 }
 
 thread_local! {
@@ -261,8 +274,10 @@ mod tests {
         fn any_flipped_bit_is_found(body: Vec<u8>, bit in 0usize..1_000_000) {
             let mut bytes = BytesMut::new();
             entry(b"h", &body).encode(&mut bytes);
+            prop_assert!(Entry::is_encoding_of(&bytes, LedgerId(7), EntryId(3)));
             let bit = bit % (bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
+            prop_assert!(!Entry::is_encoding_of(&bytes, LedgerId(7), EntryId(3)));
             prop_assert!(Entry::decode(bytes.freeze()).is_err());
         }
     }

@@ -15,6 +15,7 @@ mod chaos_tests;
 mod client;
 mod config;
 pub mod ensemble;
+mod entries;
 pub mod entry;
 mod laggards;
 pub mod metadata;
@@ -33,6 +34,7 @@ pub mod writer;
 pub use client::{LedgerClient, LedgerClientParts, NewLedger};
 pub use config::LedgerClientConfig;
 pub use ensemble::{BookieShortage, EnsembleError};
+pub use entries::Entries;
 pub use metadata::{
     Fragment, Holder, LedgerMetadata, LedgerOwner, LedgerState, MetadataError, Nonce,
     RecoveryNonce, Versioned,

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    bookie_rpc::{EntryAnswer, EntryRange, ReadAnswer, ReadRequest, Unknown, read_verified},
+    bookie_rpc::{EntryAnswer, EntryRange, ReadRequest, RunAnswer, Unknown, read_run_verified},
     client::LedgerClient,
+    entries::Entries,
     entry::Entry,
     metadata::{LedgerMetadata, LedgerState},
     read_times::{ReadKind, ReadSize},
@@ -60,7 +61,7 @@ impl Silent {
 }
 
 /// One bookie's answer to one read.
-type Answered = (Incarnation, ReadAnswer);
+type Answered = (Incarnation, RunAnswer);
 
 impl LedgerReader {
     /// Reads entries from `range.first` on: at least one, in order, at most up to `range.last`, about `bytes_max` payload
@@ -77,6 +78,20 @@ impl LedgerReader {
         range: EntryRange,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, ReadError> {
+        self.read_run(metadata, range, bytes_max).await.map(Entries::into_vec)
+    }
+
+    /// As [`Self::read`]. Entries that came in one buffer stay there.
+    ///
+    /// # Errors
+    /// [`ReadError`]. Cancel-safe.
+    #[boxed]
+    pub async fn read_run(
+        &self,
+        metadata: &LedgerMetadata,
+        range: EntryRange,
+        bytes_max: usize,
+    ) -> Result<Entries, ReadError> {
         let (ledger, entry) = (self.id, range.last);
         match metadata.state {
             LedgerState::Deleted { .. } => return Err(ReadError::Trimmed { ledger }),
@@ -185,11 +200,17 @@ impl LedgerReader {
         &self,
         asked: &mut Vec<(Incarnation, Instant)>,
         kind @ (from, _): ReadKind,
-        answer: &ReadAnswer,
+        answer: &RunAnswer,
     ) {
         let Some(at) = asked.iter().position(|(to, _)| *to == from) else { return };
         let (_, since) = asked.remove(at);
-        if !matches!(answer.entries.first(), None | Some(EntryAnswer::Unknown(_))) {
+        let is_refused = match answer {
+            RunAnswer::Run(_) => false,
+            RunAnswer::Entries(answer) => {
+                matches!(answer.entries.first(), None | Some(EntryAnswer::Unknown(_)))
+            }
+        };
+        if !is_refused {
             self.client.read_times.note(kind, since.elapsed());
         }
     }
@@ -250,7 +271,7 @@ impl LedgerReader {
             bytes_max: bytes_max.max(1),
             deadline: Instant::now() + parts.config.read_timeout,
         };
-        read_verified(parts.bookies.bookie(to), request).map(move |answer| (to, answer)).boxed()
+        read_run_verified(parts.bookies.bookie(to), request).map(move |answer| (to, answer)).boxed()
     }
 
     /// Reports copies for repair that are bad, or missing where they should be (RD4).
@@ -272,21 +293,25 @@ impl LedgerReader {
 }
 
 /// The entries at the start of a verified answer, and the problem with the next entry, if any.
-fn good_part(answer: ReadAnswer) -> (Vec<Entry>, Option<Trouble>) {
-    let mut good = Vec::with_capacity(answer.entries.len());
+fn good_part(answer: RunAnswer) -> (Entries, Option<Trouble>) {
+    let answer = match answer {
+        RunAnswer::Run(run) => return (Entries::of_verified(run), None),
+        RunAnswer::Entries(answer) => answer,
+    };
+    let mut good: Vec<Entry> = Vec::with_capacity(answer.entries.len());
     for answer in answer.entries {
         match answer {
             EntryAnswer::Held(entry) => good.push(entry),
             // Limbo only means that it is unknown whether the bookie ever had the entry. That matters to a recovery (R3), but not
             // below a known end.
             EntryAnswer::Absent | EntryAnswer::Unknown(Unknown::Limbo) => {
-                return (good, Some(Trouble::Absent));
+                return (good.into(), Some(Trouble::Absent));
             }
-            EntryAnswer::Unknown(why) => return (good, Some(Trouble::Unknown(why))),
+            EntryAnswer::Unknown(why) => return (good.into(), Some(Trouble::Unknown(why))),
         }
     }
     let none = good.is_empty();
-    (good, none.then_some(Trouble::Unknown(Unknown::Disconnected)))
+    (good.into(), none.then_some(Trouble::Unknown(Unknown::Disconnected)))
 }
 
 enum Trouble {

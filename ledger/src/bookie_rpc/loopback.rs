@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     AddAnswer, AddReply, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer,
-    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
+    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, RunAnswer,
+    Unknown,
 };
 
 /// The bookies of one process. Clones share them.
@@ -123,6 +124,10 @@ impl BookieRpc for Handle {
 
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer> {
         self.call(ReadAnswer::unknown, |bookie| bookie.read(request))
+    }
+
+    fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
+        self.call(RunAnswer::unknown, |bookie| bookie.read_run(request))
     }
 
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer> {

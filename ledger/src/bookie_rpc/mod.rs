@@ -34,6 +34,7 @@ use futures::future::BoxFuture;
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId, generation_base_64};
 use tokio::time::Instant;
 
+pub(crate) use self::verified::read_run_verified;
 pub use self::{
     adds::{AddReply, Adds},
     run::{EntryRun, RunAnswer},
@@ -305,7 +306,7 @@ pub trait BookieRpc: Send + Sync + fmt::Debug + 'static {
     fn fence(&self, request: FenceRequest) -> Answer<FenceAnswer>;
     /// READ: entries, explicit noes, or unknown.
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer>;
-    /// READ for a connection, which sends a run without looking at its entries.
+    /// READ whose entries may stay in one buffer.
     fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
         let answer = self.read(request);
         Box::pin(async move { RunAnswer::Entries(answer.await) })

@@ -1,13 +1,15 @@
-//! Consecutive entries in one buffer: a bookie reads them together, and a connection sends them in few pieces. Pure.
+//! Consecutive entries in one buffer: a bookie reads them together, a connection sends them in few pieces, and the receiver checks
+//! them in place. Pure.
 //!
 //! The bytes between entries are never sent. They belong to the bookie's files, and may hold its nonce (D4) or other ledgers' entries.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use geminga_proto::ids::{EntryId, LedgerId};
 use geminga_runtime::disk::{Buffer, Buffers};
 
-use super::{EntryAnswer, ReadAnswer, Unknown};
+use super::{EntryAnswer, EntryRange, ReadAnswer, Unknown};
 use crate::entry::{ENTRY_HEADER_BYTES, Entry};
 
 /// A smaller entry is moved next to the one before it, which is cheaper than a piece of its own in a write.
@@ -71,6 +73,26 @@ impl EntryRun {
         Self { bytes: buffer.freeze(), places }
     }
 
+    /// The entries at these places of a frame's payload.
+    pub(super) fn received(bytes: Bytes, places: Vec<Range<usize>>) -> Self {
+        Self { bytes, places }
+    }
+
+    /// Whether it has at least one entry, and all are those of the range from its first on, with the right digests.
+    pub(super) fn is_good(&self, ledger: LedgerId, range: EntryRange) -> bool {
+        let mut ids = (range.first.0..=range.last.0).map(EntryId);
+        let is_next = |place: &Range<usize>| {
+            ids.next()
+                .is_some_and(|id| Entry::is_encoding_of(&self.bytes[place.clone()], ledger, id))
+        };
+        !self.places.is_empty() && self.places.iter().all(is_next)
+    }
+
+    /// The entry with this index. Its payload is a slice of the buffer.
+    pub(crate) fn get(&self, index: usize) -> Option<Entry> {
+        Entry::parse(self.bytes.slice(self.places.get(index)?.clone())).ok()
+    }
+
     /// The number of entries.
     #[must_use]
     pub fn count(&self) -> usize {
@@ -82,8 +104,9 @@ impl EntryRun {
         self.places.iter().map(Range::len)
     }
 
-    pub(super) fn last_payload_bytes(&self) -> usize {
-        self.places.last().map_or(0, |last| last.len().saturating_sub(ENTRY_HEADER_BYTES))
+    /// The bytes of each payload.
+    pub(crate) fn payload_lengths(&self) -> impl DoubleEndedIterator<Item = usize> {
+        self.places.iter().map(|place| place.len().saturating_sub(ENTRY_HEADER_BYTES))
     }
 
     /// The encodings. Adjacent ones are one piece.
@@ -106,7 +129,6 @@ impl EntryRun {
 #[cfg(test)]
 mod tests {
     use bytes::Buf;
-    use geminga_proto::ids::{EntryId, LedgerId};
     use proptest::prelude::*;
 
     use super::{
@@ -142,6 +164,24 @@ mod tests {
     fn small_entries_are_one_piece_and_large_ones_stay_in_place() {
         assert_eq!(run_of(&[(8, 1_000); 1_000]).0.pieces().count(), 1);
         assert_eq!(run_of(&[(8, MOVED_BELOW_BYTES); 3]).0.pieces().count(), 3);
+    }
+
+    #[test]
+    fn a_run_is_good_only_in_its_own_place_and_with_every_digest() {
+        let range = |first, last| EntryRange { first: EntryId(first), last: EntryId(last) };
+        let (run, answer) = run_of(&[(8, 100); 3]);
+        assert!(run.is_good(LedgerId(1), range(0, 2)) && run.is_good(LedgerId(1), range(0, 9)));
+        assert!(!run.is_good(LedgerId(1), range(0, 1)) && !run.is_good(LedgerId(1), range(1, 9)));
+        assert!(!run.is_good(LedgerId(2), range(0, 9)));
+        let mut damaged = run.bytes.to_vec();
+        damaged[run.places[2].end - 1] ^= 1;
+        let damaged = EntryRun::received(damaged.into(), run.places.clone());
+        assert!(!damaged.is_good(LedgerId(1), range(0, 9)));
+
+        let entries = crate::Entries::of_verified(run);
+        assert_eq!((entries.last_id(), entries.payload_bytes()), (Some(EntryId(2)), 300));
+        assert_eq!(entries.each().map(EntryAnswer::Held).collect::<Vec<_>>(), answer.entries);
+        assert_eq!(entries.each().collect::<Vec<_>>(), entries.clone().into_vec());
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use geminga_proto::ids::{EntryId, LedgerId};
 
-use super::{Answer, BookieRpc, EntryAnswer, EntryRange, ReadAnswer, ReadRequest, Unknown};
+use super::{
+    Answer, BookieRpc, EntryAnswer, EntryRange, ReadAnswer, ReadRequest, RunAnswer, Unknown,
+};
 use crate::entry::Entry;
 
 /// Sends a READ. Every `Held` in the answer is verified and in its own place, and the answer ends at the first other verdict.
@@ -13,10 +15,23 @@ use crate::entry::Entry;
 /// An entry that fails the check is requested again, and this time the bookie verifies it. The bookie thereby learns of damage on
 /// its disk, so that repair replaces the copy. Damage in transit costs only the second request.
 pub fn read_verified(bookie: Arc<dyn BookieRpc>, request: ReadRequest) -> Answer<ReadAnswer> {
-    let answer = bookie.read(request.clone());
+    read_run_verified(bookie, request).map(RunAnswer::into_answer).boxed()
+}
+
+/// As [`read_verified`]. A run stays one if all its entries pass.
+pub(crate) fn read_run_verified(
+    bookie: Arc<dyn BookieRpc>,
+    request: ReadRequest,
+) -> Answer<RunAnswer> {
+    let answer = bookie.read_run(request.clone());
     async move {
         let (ledger, EntryRange { first, last }) = (request.ledger, request.range);
-        let mut entries = answer.await.entries;
+        let mut entries = match answer.await {
+            RunAnswer::Run(run) if run.is_good(ledger, request.range) => {
+                return RunAnswer::Run(run);
+            }
+            other => other.into_answer().entries,
+        };
         let good = (first.0..=last.0).zip(&entries).take_while(|(id, verdict)| {
             matches!(verdict, EntryAnswer::Held(entry) if is_good(entry, ledger, EntryId(*id)))
         });
@@ -34,7 +49,7 @@ pub fn read_verified(bookie: Arc<dyn BookieRpc>, request: ReadRequest) -> Answer
                 _ => EntryAnswer::Unknown(Unknown::Damaged),
             };
         }
-        ReadAnswer { entries }
+        RunAnswer::Entries(ReadAnswer { entries })
     }
     .boxed()
 }

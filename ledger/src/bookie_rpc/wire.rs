@@ -17,8 +17,8 @@ use super::{
     LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
     frame::{Frame, FrameError, HEADER_BYTES_MAX, Kind, Outbox},
     wire_values::{
-        Verdicts, code_of, cut, decode_set, decode_verdicts, encode_set, encode_verdicts, entry_id,
-        run_verdicts, unknown_of,
+        Verdicts, code_of, cut, decode_run, decode_set, decode_verdicts, encode_set,
+        encode_verdicts, entry_id, run_verdicts, unknown_of,
     },
 };
 use crate::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -148,7 +148,7 @@ pub(crate) enum Reply {
     Add(AddAnswer),
     Fence(FenceAnswer),
     Read(ReadAnswer),
-    /// It is sent as a `Read`, and arrives as one.
+    /// A READ answer that has only entries. On the wire it is a `Read` like any other.
     Run(EntryRun),
     ReadLac(LacAnswer),
     List(ListAnswer),
@@ -337,12 +337,15 @@ impl Reply {
     ///
     /// # Errors
     /// [`FrameError::Malformed`], also for a frame that is no answer.
-    pub(crate) fn decode(frame: Frame) -> Result<(u64, Self), FrameError> {
+    pub(crate) fn receive(frame: Frame) -> Result<(u64, Self), FrameError> {
         let Frame { kind, header, payload } = frame;
         let header: ReplyHeader = message(header)?;
         let id = header.id;
         if kind == Kind::ReadReply {
-            return Ok((id, Self::Read(decode_verdicts(header.verdicts, payload)?)));
+            return Ok(match decode_run(&header.verdicts, &payload) {
+                Some(run) => (id, Self::Run(run)),
+                None => (id, Self::Read(decode_verdicts(header.verdicts, payload)?)),
+            });
         }
         if !payload.is_empty() {
             return Err(FrameError::Malformed("a payload where none belongs"));
@@ -383,6 +386,15 @@ impl Reply {
             _ => return Err(FrameError::Malformed("no answer")),
         };
         Ok((id, reply))
+    }
+
+    /// As [`Self::receive`], with a verdict for each entry of a run.
+    #[cfg(test)]
+    pub(crate) fn decode(frame: Frame) -> Result<(u64, Self), FrameError> {
+        Ok(match Self::receive(frame)? {
+            (id, Self::Run(run)) => (id, Self::Read(run.to_answer())),
+            other => other,
+        })
     }
 }
 

@@ -157,15 +157,31 @@ fn has_text(code: u32) -> bool {
     matches!(code.wrapping_sub(UNKNOWN), 8 | 9)
 }
 
+/// The same as [`decode_verdicts`], if that succeeds and each verdict is an entry.
+pub(super) fn decode_run(mut verdicts: &[u8], payload: &Bytes) -> Option<EntryRun> {
+    let mut places = Vec::with_capacity(verdicts.len().div_ceil(2).min(VERDICTS_MAX));
+    let mut end = 0_usize;
+    while !verdicts.is_empty() {
+        let length = decode_varint(&mut verdicts).ok()?.checked_sub(HELD)?;
+        let start = end;
+        end = start.checked_add(usize::try_from(length).ok()?)?;
+        let (_, id, _) = Entry::identify(payload.get(start..end)?)?;
+        if entry_id(id.0).is_err() || places.len() == VERDICTS_MAX {
+            return None;
+        }
+        places.push(start..end);
+    }
+    (!places.is_empty() && end == payload.len())
+        .then(|| EntryRun::received(payload.clone(), places))
+}
+
 /// The answer that [`encode_verdicts`] was given, as far as it fitted.
 pub(super) fn decode_verdicts(
     mut verdicts: Bytes,
     mut payload: Bytes,
 ) -> Result<ReadAnswer, FrameError> {
     const BAD: FrameError = FrameError::Malformed("verdicts");
-    // Each varint has one byte without the high bit.
-    let varints = verdicts.iter().filter(|byte| **byte < 0x80).count();
-    let mut entries = Vec::with_capacity(varints.min(VERDICTS_MAX));
+    let mut entries = Vec::new();
     while verdicts.has_remaining() {
         if entries.len() == VERDICTS_MAX {
             return Err(FrameError::Malformed("too many verdicts"));

@@ -16,7 +16,7 @@ use geminga_proto::ids::Incarnation;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::bookie_rpc::{
-    AddAnswer, AddReply, FenceAnswer, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, Unknown,
+    AddAnswer, AddReply, FenceAnswer, LacAnswer, LedgersAnswer, ListAnswer, RunAnswer, Unknown,
     wire::{Reply, Request},
 };
 
@@ -42,7 +42,7 @@ pub(super) fn charge(request: &Request) -> usize {
 pub(super) enum Waiter {
     Add(AddReply),
     Fence(oneshot::Sender<FenceAnswer>),
-    Read(oneshot::Sender<ReadAnswer>),
+    Read(oneshot::Sender<RunAnswer>),
     ReadLac(oneshot::Sender<LacAnswer>),
     List(oneshot::Sender<ListAnswer>),
     Ledgers(oneshot::Sender<LedgersAnswer>),
@@ -57,7 +57,10 @@ impl Waiter {
         match (self, reply) {
             (Self::Add(mut waiter), Reply::Add(answer)) => wakers.extend(waiter.leave(answer)),
             (Self::Fence(waiter), Reply::Fence(answer)) => drop(waiter.send(answer)),
-            (Self::Read(waiter), Reply::Read(answer)) => drop(waiter.send(answer)),
+            (Self::Read(waiter), Reply::Read(answer)) => {
+                drop(waiter.send(RunAnswer::Entries(answer)))
+            }
+            (Self::Read(waiter), Reply::Run(run)) => drop(waiter.send(RunAnswer::Run(run))),
             (Self::ReadLac(waiter), Reply::ReadLac(answer)) => drop(waiter.send(answer)),
             (Self::List(waiter), Reply::List(answer)) => drop(waiter.send(answer)),
             (Self::Ledgers(waiter), Reply::Ledgers(answer)) => drop(waiter.send(answer)),
@@ -73,7 +76,7 @@ impl Waiter {
         match self {
             Self::Add(waiter) => waiter.send(AddAnswer::Unknown(why)),
             Self::Fence(waiter) => drop(waiter.send(FenceAnswer::Unknown(why))),
-            Self::Read(waiter) => drop(waiter.send(ReadAnswer::unknown(why))),
+            Self::Read(waiter) => drop(waiter.send(RunAnswer::unknown(why))),
             Self::ReadLac(waiter) => drop(waiter.send(LacAnswer::Unknown(why))),
             Self::List(waiter) => drop(waiter.send(ListAnswer::Unknown(why))),
             Self::Ledgers(waiter) => drop(waiter.send(LedgersAnswer::Unknown(why))),

@@ -252,7 +252,7 @@ impl Connection {
             };
             return Ok(decode_stored(frame, stored)?);
         }
-        let (id, reply) = Reply::decode(frame)?;
+        let (id, reply) = Reply::receive(frame)?;
         let moved = is_wrong_incarnation(&reply) && calls.is_for(id, peer.incarnation);
         if !calls.answer(id, reply) {
             return Err(End::Frame(OTHER_KIND));

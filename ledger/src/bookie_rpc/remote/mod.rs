@@ -30,8 +30,8 @@ use self::{
 };
 use super::{
     AddAnswer, AddReply, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer,
-    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
-    directory::Resolve, wire::Request,
+    FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, RunAnswer,
+    Unknown, directory::Resolve, wire::Request,
 };
 use crate::metrics::RpcMetrics;
 
@@ -218,7 +218,11 @@ impl BookieRpc for Handle {
     }
 
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer> {
-        self.call(Request::Read(request), Waiter::Read, ReadAnswer::unknown)
+        self.read_run(request).map(RunAnswer::into_answer).boxed()
+    }
+
+    fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
+        self.call(Request::Read(request), Waiter::Read, RunAnswer::unknown)
     }
 
     fn read_lac(&self, to: Incarnation, ledger: LedgerId, deadline: Instant) -> Answer<LacAnswer> {

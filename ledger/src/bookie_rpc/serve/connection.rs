@@ -374,7 +374,8 @@ impl<'a> Connection<'a> {
         {
             self.shared.entry_bytes.fetch_max(last.payload.len(), Ordering::Relaxed);
         } else if let Reply::Run(run) = &reply {
-            self.shared.entry_bytes.fetch_max(run.last_payload_bytes(), Ordering::Relaxed);
+            let last = run.payload_lengths().next_back().unwrap_or(0);
+            self.shared.entry_bytes.fetch_max(last, Ordering::Relaxed);
         }
         self.shared.metrics.frames_out.inc();
         Ok(reply.encode(id, &mut self.outbox)?)

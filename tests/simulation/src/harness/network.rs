@@ -16,7 +16,8 @@ use super::{
 use futures::FutureExt;
 use geminga_ledger::bookie_rpc::{
     AddAnswer, AddRequest, Answer, BookieRpc, Bookies, EntryRange, FenceAnswer, FenceRequest,
-    LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown, loopback::Loopback,
+    LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, RunAnswer, Unknown,
+    loopback::Loopback,
 };
 use geminga_proto::ids::{EntryId, Incarnation, LedgerId};
 use geminga_runtime::{random::Random, tasks::Tasks};
@@ -378,8 +379,12 @@ impl BookieRpc for Sender {
     }
 
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer> {
-        self.call(request.deadline, ReadAnswer::unknown, move |bookie, deadline| {
-            bookie.read(ReadRequest { deadline, ..request.clone() })
+        self.read_run(request).map(RunAnswer::into_answer).boxed()
+    }
+
+    fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
+        self.call(request.deadline, RunAnswer::unknown, move |bookie, deadline| {
+            bookie.read_run(ReadRequest { deadline, ..request.clone() })
         })
     }
 

@@ -9,7 +9,8 @@ use geminga_bookie::BookieConfig;
 use geminga_ledger::{
     bookie_rpc::{
         AddAnswer, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet, FenceAnswer,
-        FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, Unknown,
+        FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest, RunAnswer,
+        Unknown,
     },
     entry::{Entry, encode_lac},
 };
@@ -124,14 +125,19 @@ impl BookieRpc for ObservedBookie {
     }
 
     fn read(&self, request: ReadRequest) -> Answer<ReadAnswer> {
+        self.read_run(request).map(RunAnswer::into_answer).boxed()
+    }
+
+    fn read_run(&self, request: ReadRequest) -> Answer<RunAnswer> {
         let (at, ledger, fence) = (self.at.0, request.ledger.0, request.fence);
         let (first, last) = (request.range.first.0, request.range.last.0);
         let asked = self.history.record(Event::ReadAsked { at, ledger, first, last, fence });
         let (history, verify) = (self.history.clone(), request.verify);
-        let answer = self.inner.read(request);
+        let answer = self.inner.read_run(request);
         async move {
             let answer = answer.await;
-            for (entry, verdict) in (first..).zip(&answer.entries) {
+            let verdicts = answer.clone().into_answer().entries;
+            for (entry, verdict) in (first..).zip(&verdicts) {
                 let verdict = match verdict {
                     // The receiver finds this damage, and asks again (RD4).
                     EntryAnswer::Held(entry) if !verify && entry.verify().is_err() => {
