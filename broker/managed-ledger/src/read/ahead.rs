@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
-use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
+use geminga_ledger::{Entries, bookie_rpc::EntryRange};
 use geminga_proto::ids::{EntryId, Offset};
 use tokio::task::{JoinHandle, coop::consume_budget};
 
@@ -40,7 +40,7 @@ struct Request {
     place: Arc<Place>,
     range: EntryRange,
     bytes: u64,
-    answer: JoinHandle<Option<(Vec<Entry>, Reservation)>>,
+    answer: JoinHandle<Option<(Vec<Entries>, Reservation)>>,
 }
 
 impl Drop for Request {
@@ -111,25 +111,27 @@ impl View {
         (next < extent.end()).then_some(extent)
     }
 
-    /// The first entries of the range that fit into so much memory, and at least one.
+    /// The first entries of the range that fit into so much memory, and at least one, by the answers that brought them.
     async fn entries_within(
         &self,
         place: &Place,
         mut range: EntryRange,
         bytes: u64,
-    ) -> Option<Vec<Entry>> {
-        let (mut entries, mut left) = (Vec::<Entry>::new(), bytes);
+    ) -> Option<Vec<Entries>> {
+        let (mut entries, mut left) = (Vec::<Entries>::new(), bytes);
         while range.first <= range.last {
             let decoded = (range.last.0 - range.first.0 + 1) * DECODED_BYTES;
             let stored = left.saturating_sub(decoded);
             if stored == 0 && !entries.is_empty() {
                 break;
             }
-            let Ok(more) = self.entries(place, range, stored.max(1) as usize).await else { break };
-            range.first = more.last()?.id.next();
-            let used = more.iter().map(|entry| entry.payload.len() as u64 + DECODED_BYTES);
-            left = left.saturating_sub(used.sum());
-            entries.extend(more);
+            let Ok(more) = self.entry_run(place, range, stored.max(1) as usize).await else {
+                break;
+            };
+            range.first = more.last_id()?.next();
+            let used = more.payload_bytes() as u64 + more.len() as u64 * DECODED_BYTES;
+            left = left.saturating_sub(used);
+            entries.push(more);
         }
         (!entries.is_empty()).then_some(entries)
     }
@@ -152,7 +154,8 @@ impl Pipeline {
                 () = raised.notified() => continue,
             };
             let request = self.requests.pop_front()?;
-            let rest = EntryRange { first: entries.last()?.id.next(), last: request.range.last };
+            let rest =
+                EntryRange { first: entries.last()?.last_id()?.next(), last: request.range.last };
             let goes_on = decode(&self.view, &mut fetched, entries).await;
             let batches = RunSlice::from(fetched.take());
             self.view.note_fetched(&batches);
@@ -266,7 +269,7 @@ fn send(
 }
 
 /// Cancel-safe.
-async fn first_answer(requests: &mut VecDeque<Request>) -> Option<(Vec<Entry>, Reservation)> {
+async fn first_answer(requests: &mut VecDeque<Request>) -> Option<(Vec<Entries>, Reservation)> {
     match requests.front_mut() {
         Some(request) => (&mut request.answer).await.ok()?,
         None => std::future::pending().await,
@@ -274,13 +277,18 @@ async fn first_answer(requests: &mut VecDeque<Request>) -> Option<(Vec<Entry>, R
 }
 
 /// False if an entry does not continue the log.
-async fn decode(view: &View, fetched: &mut Fetched, entries: Vec<Entry>) -> bool {
-    fetched.reserve(entries.len());
-    for step in entries.chunks(ENTRIES_PER_STEP) {
-        if !step.iter().all(|entry| matches!(view.add_entry(fetched, entry), Ok(true))) {
-            return false;
+async fn decode(view: &View, fetched: &mut Fetched, answers: Vec<Entries>) -> bool {
+    fetched.reserve(answers.iter().map(Entries::len).sum());
+    for entries in answers {
+        for place in 0..entries.len() {
+            let added = entries.get(place).map(|entry| view.add_entry(fetched, &entry));
+            if !matches!(added, Some(Ok(true))) {
+                return false;
+            }
+            if (place + 1).is_multiple_of(ENTRIES_PER_STEP) || place + 1 == entries.len() {
+                consume_budget().await;
+            }
         }
-        consume_budget().await;
     }
     true
 }

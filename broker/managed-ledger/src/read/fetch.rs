@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
+use geminga_ledger::{Entries, bookie_rpc::EntryRange, entry::Entry};
 use geminga_proto::{
     ids::{EntryId, Offset},
     storage::v1::EntryHeader,
@@ -124,7 +124,7 @@ impl View {
         while next <= last {
             let Some(count) = fetched.entries_wanted(&plan, average) else { return Ok(()) };
             let entries = match found.take() {
-                Some(entry) => Ok(vec![entry]),
+                Some(entry) => Ok(Entries::from(vec![entry])),
                 None => {
                     let until = Offset(plan.until.0.saturating_sub(1));
                     let around = self.around(listed.id, whole, until);
@@ -147,7 +147,7 @@ impl View {
                 entries => entries?,
             };
             fetched.reserve(entries.len());
-            for entry in entries {
+            for entry in entries.each() {
                 next = entry.id.next();
                 if !self.add_entry(fetched, &entry)? {
                     return Ok(());
@@ -165,13 +165,13 @@ impl View {
         count: u64,
         bytes_max: u64,
         average: u64,
-    ) -> Result<Vec<Entry>, ReadError> {
+    ) -> Result<Entries, ReadError> {
         let last = place.last().unwrap_or(first);
         let (last, bytes) = match place.is_on_bookies() {
             true => (last.min(EntryId(first.0 + count - 1)), bytes_max),
             false => (last, bytes_max.min(count * average)),
         };
-        self.entries(place, EntryRange { first, last }, bytes.max(1) as usize).await
+        self.entry_run(place, EntryRange { first, last }, bytes.max(1) as usize).await
     }
 
     /// The bytes of a ledger's entries.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use geminga_ledger::{
-    LedgerMetadata, LedgerState, LedgerWriter, ReadError as LedgerReadError,
+    Entries, LedgerMetadata, LedgerState, LedgerWriter, ReadError as LedgerReadError,
     bookie_rpc::EntryRange, entry::Entry,
 };
 use geminga_metadata::{TXN_OPS_MAX, keys};
@@ -158,15 +158,25 @@ impl View {
         }
     }
 
-    /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
-    /// no good copy.
-    #[boxed]
+    /// As [`Self::entry_run`], in an array.
     pub(crate) async fn entries(
         &self,
         place: &Place,
         range: EntryRange,
         bytes: usize,
     ) -> Result<Vec<Entry>, ReadError> {
+        self.entry_run(place, range, bytes).await.map(Entries::into_vec)
+    }
+
+    /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
+    /// no good copy.
+    #[boxed]
+    pub(super) async fn entry_run(
+        &self,
+        place: &Place,
+        range: EntryRange,
+        bytes: usize,
+    ) -> Result<Entries, ReadError> {
         let from_bookies = match &place.metadata {
             None => None,
             Some(metadata) => match self.bookie_entries(metadata, range, bytes).await {
@@ -185,7 +195,7 @@ impl View {
             tracing::warn!(ledger = place.id.0, %error, "read from objects instead of bookies");
         }
         match self.object_entries(objects, range, bytes).await {
-            Ok(entries) => Ok(entries),
+            Ok(entries) => Ok(entries.into()),
             Err(error) => Err(worse(from_bookies, error)),
         }
     }
@@ -195,15 +205,15 @@ impl View {
         metadata: &LedgerMetadata,
         range: EntryRange,
         bytes: usize,
-    ) -> Result<Vec<Entry>, ReadError> {
+    ) -> Result<Entries, ReadError> {
         let reader = self.resources.client.reader(metadata.id);
-        let entries = match reader.read(metadata, range, bytes).await {
+        let entries = match reader.read_run(metadata, range, bytes).await {
             // A replicator may have moved copies since the metadata was read.
             Err(LedgerReadError::Damaged { .. } | LedgerReadError::Unavailable { .. })
                 if metadata.is_closed() && self.closed.lock().contains_key(&metadata.id) =>
             {
                 let again = self.fetch(metadata.id).await?;
-                reader.read(&again, range, bytes).await
+                reader.read_run(&again, range, bytes).await
             }
             answer => answer,
         };
