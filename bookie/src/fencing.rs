@@ -11,6 +11,7 @@
 
 mod file_rows;
 mod losses;
+mod ordered;
 mod pending;
 
 use std::{
@@ -22,6 +23,7 @@ use std::{
 use geminga_proto::ids::{EntryId, LedgerId, generation_base_64};
 
 pub use self::file_rows::FileRows;
+pub(crate) use self::ordered::{keep_last, row_of};
 use self::pending::{Pending, PendingQueue, SpareQueues};
 use crate::{
     journal::format::Bound,
@@ -509,8 +511,8 @@ impl Ledgers {
 
     /// The rows in memory of a range, ascending.
     #[must_use]
-    pub fn rows(&self, ledger: LedgerId, first: EntryId, last: EntryId) -> BTreeMap<EntryId, Row> {
-        let mut rows = BTreeMap::new();
+    pub fn rows(&self, ledger: LedgerId, first: EntryId, last: EntryId) -> Vec<(EntryId, Row)> {
+        let mut rows = Vec::new();
         if first > last {
             return rows;
         }
@@ -519,8 +521,9 @@ impl Ledgers {
                 table.rows_from((ledger, first)).take_while(|(key, _)| *key <= (ledger, last));
             rows.extend(range.map(|(key, row)| (key.1, row)));
         }
+        keep_last(&mut rows);
         let validity = self.validity(ledger);
-        rows.retain(|_, row| validity.admits(row)); // some rows may belong to a deleted copy
+        rows.retain(|(_, row)| validity.admits(row)); // some rows may belong to a deleted copy
         rows
     }
 

@@ -11,12 +11,12 @@ use geminga_runtime::disk::is_refusal;
 use tokio::time::Instant;
 
 use super::{
-    look_up::{Hidden, View, look_up, look_up_in_order, row_of},
+    look_up::{Hidden, View, look_up, look_up_in_order},
     spans::{self, Filled},
 };
 use crate::{
     damage::{self, Damage},
-    fencing::Row,
+    fencing::{Row, row_of},
     state::{BookieState, Core},
 };
 
@@ -72,10 +72,10 @@ pub(crate) fn collect(
         if bytes >= bytes_max && !wanted.is_empty() {
             break;
         }
-        wanted.push(match rows.get(&id) {
+        wanted.push(match row_of(&rows, id) {
             Some(row) => {
-                bytes += payload_bytes(row);
-                Wanted::At(id, *row)
+                bytes += payload_bytes(&row);
+                Wanted::At(id, row)
             }
             None if highest >= Some(id) => Wanted::Unknown(id),
             None => Wanted::Missing,
