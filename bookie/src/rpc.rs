@@ -5,13 +5,12 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::FutureExt;
 use geminga_ledger::{
     bookie_rpc::{
-        AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntrySet,
-        FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer, ReadRequest,
-        RunAnswer, Unknown, of_generation,
+        AddAnswer, AddReply, AddRequest, Answer, BookieRpc, EntryAnswer, EntryRange, EntryRun,
+        EntrySet, FenceAnswer, FenceRequest, LacAnswer, LedgersAnswer, ListAnswer, ReadAnswer,
+        ReadRequest, RunAnswer, Unknown, of_generation,
     },
     entry::Entry,
 };
@@ -543,9 +542,12 @@ async fn read_range(
         waited = true;
     };
     let (wanted, pending_at) = wanted;
-    let got = if let Some(cached) = from_write_cache(shared, request, &wanted) {
-        cached
-    } else if read::needs_disk(&wanted) {
+    if let Some(run) = from_write_cache(shared, request, &wanted) {
+        shared.metrics.reads_cached.inc_by(run.count() as u64);
+        shared.metrics.reads.inc_by(run.count() as u64);
+        return Ok(RunAnswer::Run(run));
+    }
+    let got = if read::needs_disk(&wanted) {
         let _permit = lookup(shared).ok_or(Unknown::Busy)?;
         let request = request.clone();
         let work =
@@ -574,31 +576,37 @@ async fn read_range(
     Ok(RunAnswer::Entries(ReadAnswer { entries }))
 }
 
-/// The entries, if none of them needs the disk. A request to verify them always does, since it asks about the stored bytes.
+/// The entries up to the ledger's end, if there are any and none needs the disk. A request to verify them always does, since it asks
+/// about the stored bytes.
 fn from_write_cache(
     shared: &BookieState,
     request: &ReadRequest,
     wanted: &[Wanted],
-) -> Option<Vec<Got>> {
-    if request.verify {
+) -> Option<EntryRun> {
+    if request.verify || wanted.iter().any(|wanted| matches!(wanted, Wanted::Unknown(_))) {
         return None;
     }
-    let (mut got, mut entries) = (Vec::new(), 0_u64);
-    for wanted in wanted {
-        got.push(match wanted {
-            Wanted::At(_, row) => {
-                // A slice would keep its whole group in memory.
-                let (place, length) = ((row.file, row.position), row.length as usize);
-                let bytes = shared.recent.lock().get(place, length).map(Bytes::copy_from_slice)?;
-                entries += 1;
-                Got::Held(Entry::parse(bytes).ok().filter(|entry| entry.digest == row.digest)?)
-            }
-            Wanted::Missing => Got::Missing,
-            Wanted::Unknown(_) => return None,
-        });
+    let rows = wanted.iter().map_while(|wanted| match wanted {
+        Wanted::At(id, row) => Some((*id, *row)),
+        Wanted::Unknown(_) | Wanted::Missing => None,
+    });
+    // The oldest groups are the first to leave.
+    let (_, first) = rows.clone().next()?;
+    shared.recent.lock().get((first.file, first.position), first.length as usize)?;
+    // Copied, since a slice would keep its whole group in memory.
+    let mut buffer = shared.buffers.take(rows.clone().map(|(_, row)| row.length as usize).sum());
+    let (mut places, mut end) = (Vec::with_capacity(wanted.len()), 0_usize);
+    for (id, row) in rows {
+        let (start, length) = (end, row.length as usize);
+        end += length;
+        let copy = &mut buffer[start..end];
+        copy.copy_from_slice(shared.recent.lock().get((row.file, row.position), length)?);
+        if Entry::identify(copy) != Some((request.ledger, id, row.digest)) {
+            return None;
+        }
+        places.push(start..end);
     }
-    shared.metrics.reads_cached.inc_by(entries);
-    Some(got)
+    Some(EntryRun::new(buffer, places, &shared.buffers))
 }
 
 /// Collects the in-memory state of the range, up to the first entry that is accepted but not synced.
