@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod backlog;
 mod bench;
 mod check;
 mod container;

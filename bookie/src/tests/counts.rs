@@ -233,3 +233,75 @@ async fn adds_to_many_ledgers_cost_one_frame_and_one_answer_over_a_socket() {
     }
     assert_eq!((metrics.frames_out.get(), metrics.frames_in.get()), (5, 5));
 }
+
+/// The bookie, its listener and the reader share this thread, so the count has all three.
+#[test]
+fn an_entry_of_a_backlog_takes_a_fifth_of_an_allocation_from_memory_and_from_files() {
+    const ENTRIES: u64 = 4_096;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a runtime");
+    let stored = |id: u64| {
+        let payload = Bytes::from(vec![id as u8; 1_024]);
+        Entry::seal(LedgerId(1), EntryId(id), None, 0, payload.into())
+    };
+    let (world, bookie, remote) = runtime.block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let mut world = World::quiet(7);
+        world.disk.set_capacity(1 << 36);
+        world.config.address = listener.local_addr().expect("bound").to_string();
+        (world.config.journal_file_bytes, world.config.group_bytes_max) = (8 << 20, 128 << 10);
+        world.config.write_cache_bytes = 8 << 20;
+        world.config.checkpoint_interval = Duration::from_secs(1 << 30);
+        let (bookie, tasks) = (world.started().await, Tasks::new("test"));
+        let mut adds = Adds::default();
+        for first in (0..ENTRIES).step_by(256) {
+            for id in first..first + 256 {
+                let request = AddRequest { entry: stored(id), ..add_request(&bookie, 1, 0, false) };
+                adds.send(&bookie, request, ());
+            }
+            while !adds.is_empty() {
+                assert_eq!(poll_fn(|context| adds.poll_next(context)).await.1, AddAnswer::Ok);
+            }
+        }
+        let (served, owner) = (Arc::new(bookie.clone()), tasks.clone());
+        tasks.spawn("listener", async move {
+            let (config, metrics) = (ServeConfig::new("c1"), RpcMetrics::default());
+            serve(listener, served, config, metrics, &owner, owner.token()).await;
+        });
+        let directory = Directory::start(Arc::new(world.store.clone()), &tasks);
+        directory.loaded().await;
+        let (config, random) = (RemoteConfig::new("c1"), world.random.fork());
+        let remote = RemoteBookies::new(config, directory, random, tasks, RpcMetrics::default());
+        (world, bookie, remote)
+    });
+    let handle = remote.bookie(bookie.incarnation());
+    let expected: Vec<EntryAnswer> = (0..ENTRIES).map(|id| EntryAnswer::Held(stored(id))).collect();
+    let drain = async || {
+        let mut next = 0_usize;
+        while next < expected.len() {
+            let request = ReadRequest {
+                to: bookie.incarnation(),
+                ledger: LedgerId(1),
+                range: EntryRange { first: EntryId(next as u64), last: EntryId(ENTRIES - 1) },
+                fence: false,
+                verify: false,
+                bytes_max: 1 << 20,
+                deadline: deadline() + Duration::from_secs(300),
+            };
+            let found = read_verified(Arc::clone(&handle), request).await.entries;
+            assert!(expected[next..].starts_with(&found));
+            next += found.len();
+        }
+    };
+    for (source, cached) in [("memory", ENTRIES), ("files", 0)] {
+        runtime.block_on(drain()); // connects, and opens the files
+        let before = world.metrics.reads_cached.get();
+        let allocations = allocation_counter::measure(|| runtime.block_on(drain())).count_total;
+        println!("{allocations} allocations for {ENTRIES} entries from {source}");
+        assert_eq!(world.metrics.reads_cached.get() - before, cached);
+        assert!(allocations <= ENTRIES / 5, "{allocations} from {source}");
+        runtime.block_on(bookie.checkpoint()).expect("capacity");
+    }
+    let _timers = runtime.enter();
+    bookie.kill();
+}

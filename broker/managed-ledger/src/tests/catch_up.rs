@@ -1,11 +1,11 @@
 //! Readers behind the tail share what is read for them, and leave the tail alone.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use geminga_proto::ids::Offset;
+use geminga_proto::{Feature, ids::Offset};
 
 use super::harness::*;
-use crate::{ManagedLedger, Start};
+use crate::{LogRead, ManagedLedger, PublishBatch, Start};
 
 /// Reads all from an offset on, a little at a time.
 async fn read_from(log: &ManagedLedger, mut next: Offset, end: Offset) -> u64 {
@@ -102,4 +102,53 @@ async fn a_read_gives_no_cached_batch_beyond_the_end_that_its_reader_has_seen() 
     all.into_iter().for_each(|batch| view.keep_at_tail(batch));
     let read = view.read(Offset(0), end, usize::MAX, usize::MAX).await.expect("readable");
     assert_eq!(read.last().map(|batch| batch.end()), Some(end));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_a_plain_run_of_the_same_batches_unless_one_of_them_has_an_addressee() {
+    let world = World::new().await;
+    let node = world.node_with(|config| (config.roll_bytes, config.cache_bytes) = (4_000, 10_000));
+    node.ledgers.feature_level().store(Feature::KafkaApplications.level(), Ordering::Relaxed);
+    let log = node.load().await;
+    log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let mut producer = Producer::named(&log, "p", 1).await;
+    producer.store(&log, 50).await;
+    let (addressed, prev) = (log.next_offset(), producer.last);
+    producer.last += 1;
+    let batch = PublishBatch { addressee: Some(SUB), ..producer.batch(prev, prev + 1, prev + 1) };
+    log.publish(batch).await.expect("stored");
+    producer.store(&log, 50).await;
+    for bytes in [1, 200, 1 << 20] {
+        let mut next = Offset(0);
+        while next < log.next_offset() {
+            let batches =
+                match log.read_run(false, next, bytes, usize::MAX).await.expect("readable") {
+                    LogRead::Plain(run) => {
+                        let (offsets, payload_bytes) = (run.offsets(), run.payload_bytes());
+                        let payloads: Vec<_> =
+                            run.payloads().map(|(at, it)| (at, it.to_vec())).collect();
+                        let batches = run.into_batches().expect("readable");
+                        let decoded =
+                            batches.iter().map(|it| (it.base_offset, it.payload.to_vec()));
+                        assert_eq!(payloads, decoded.collect::<Vec<_>>());
+                        assert_eq!(
+                            payload_bytes,
+                            batches.iter().map(|it| it.payload.len()).sum::<usize>()
+                        );
+                        assert_eq!(offsets, next..batches.last().expect("a batch").end());
+                        assert!(!offsets.contains(&addressed));
+                        batches
+                    }
+                    LogRead::Batches(batches) => {
+                        assert!(batches.iter().any(|it| it.base_offset == addressed));
+                        batches
+                    }
+                };
+            for batch in batches {
+                let alone = log.read_as_stored(next, 1, 1).await.expect("readable");
+                next = batch.end();
+                assert_eq!(alone, [batch]);
+            }
+        }
+    }
 }
