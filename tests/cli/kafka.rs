@@ -200,7 +200,7 @@ fn a_commit_of_a_hundred_offsets_takes_1000_allocations() {
     let (server, mut stream) = with_topic(data.path());
     (0..10 + COMMITS).for_each(|sequence| produce(&mut stream, sequence));
     // The first commits find the coordinator loading, and create the subscription.
-    let began = std::time::Instant::now();
+    let began = tokio::time::Instant::now();
     while !commit(&mut stream, 0) {
         assert!(began.elapsed() < TIMEOUT, "no commit is stored");
     }
