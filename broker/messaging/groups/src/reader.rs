@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
 use geminga_base::{errors::Refusal, storage_errors};
 use geminga_catalog::{CatalogRecord, Topic};
 use geminga_connections::{
@@ -657,11 +657,11 @@ impl ReadableSegment<'_> {
     }
 
     /// Resolves when an end is beyond `seen`, or the segment is no longer served here. The segment stays loaded until then.
-    pub fn moved(&self, seen: LogEnds) -> BoxFuture<'static, ()> {
+    pub fn moved(&self, seen: LogEnds) -> impl Future<Output = ()> + Send + use<> {
         let segment = Arc::clone(&self.segment);
-        Box::pin(async move {
+        async move {
             relay::ends::moved(&segment, seen).await;
-        })
+        }
     }
 
     /// # Errors

@@ -14,6 +14,7 @@ mod partitions;
 mod relayed;
 mod route;
 mod session;
+mod waits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,24 +1,27 @@
 //! The state that a connection keeps between its Fetches, with or without a fetch session (KIP-227). A session ends with its
 //! connection: clients begin a new one after they reconnect.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use futures::{
-    FutureExt, StreamExt,
-    future::{AbortHandle, Abortable, BoxFuture, abortable},
-    stream::FuturesUnordered,
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::Duration,
 };
+
 use geminga_core::{ByteCharge, SegmentRedirects};
 use geminga_kafka_protocol::{Code, messages::FetchRequest};
 use geminga_proto::ids::SegmentId;
 use geminga_runtime::metrics::Counted;
 use tokio::{
     sync::Mutex,
-    task::coop::unconstrained,
     time::{Instant, sleep},
 };
 
-use super::partitions::{Key, Partitions};
+use super::{
+    partitions::{Key, Partitions},
+    waits::Waits,
+};
 use crate::client::Client;
 
 /// The epochs of a full request that asks for a new session, and for none.
@@ -36,9 +39,7 @@ pub(crate) type Slot = Arc<Mutex<FetchState>>;
 pub(crate) struct FetchState {
     pub(super) partitions: Partitions,
     pub(super) to_owners: SegmentRedirects,
-    /// Only a wait that was woken is polled.
-    waits: FuturesUnordered<Abortable<BoxFuture<'static, Key>>>,
-    handles: BTreeMap<Key, AbortHandle>,
+    waits: Waits,
     /// The epoch of the session's next request.
     session: Option<(i32, Counted)>,
     last_session_id: i32,
@@ -66,7 +67,7 @@ impl FetchState {
             Some(_) => return Err(Code::INVALID_FETCH_SESSION_EPOCH),
         }
         for key in self.partitions.update(request, is_full) {
-            self.handles.remove(&key).iter().for_each(AbortHandle::abort);
+            self.waits.remove(&key);
         }
         let bytes = self.partitions.bytes() + self.redirected.len() * REDIRECT_BYTES;
         self.is_kept = !client.session.is_relayed()
@@ -108,8 +109,7 @@ impl FetchState {
     }
 
     fn refresh(&mut self) {
-        self.waits.clear();
-        self.handles.clear();
+        self.waits = Waits::default();
         self.partitions.wake_all();
         self.redirected.retain(|_, at| at.elapsed() < REDIRECT_EVERY);
     }
@@ -127,28 +127,22 @@ impl FetchState {
         key: &Key,
         wait: impl Future<Output = ()> + Send + 'static,
     ) {
-        let woken = key.clone();
-        let (wait, handle) = abortable(wait.map(move |()| woken).boxed());
-        self.waits.push(wait);
-        self.handles.insert(key.clone(), handle).iter().for_each(AbortHandle::abort);
+        self.waits.set(key, wait);
     }
 
     /// Resolves when a partition is due. Cancel-safe.
     pub(super) async fn woken(&mut self) {
-        while let Some(ended) = self.waits.next().await {
-            if let Ok(key) = ended {
-                self.partitions.wake(key);
-                return self.take_woken();
-            }
-        }
-        std::future::pending().await
+        let waits = &mut self.waits;
+        let key =
+            poll_fn(|context| waits.next_ended(context.waker()).map_or(Poll::Pending, Poll::Ready))
+                .await;
+        self.partitions.wake(key);
+        self.take_woken();
     }
 
     fn take_woken(&mut self) {
-        while let Some(Some(ended)) = unconstrained(self.waits.next()).now_or_never() {
-            if let Ok(key) = ended {
-                self.partitions.wake(key);
-            }
+        while let Some(key) = self.waits.next_ended(Waker::noop()) {
+            self.partitions.wake(key);
         }
     }
 }
