@@ -318,6 +318,27 @@ impl<'a> ReadableTopic<'a> {
         self.groups.open_reader(self.session, protocol, &self.topic, segment, view, isolation).await
     }
 
+    /// The readers of those segments that [`Self::reader`] would find here without a wait.
+    #[must_use]
+    pub fn loaded_readers(
+        &self,
+        segments: impl Iterator<Item = u32>,
+        ReadVisibility { view, isolation }: ReadVisibility,
+    ) -> Vec<Option<ReadableSegment<'a>>> {
+        let (groups, session, topic) = (self.groups, self.session, &self.topic);
+        let tenant = topic.name.namespace().tenant().as_str();
+        session.connection.unsent().count_for_named(tenant, &groups.core.shares);
+        let ids: Vec<SegmentId> =
+            segments.map(|segment| SegmentId { topic: topic.id, segment }).collect();
+        let readers = groups.core.ownership.used_all(&ids).into_iter().map(|loaded| {
+            let segment = loaded?;
+            let deleted_below =
+                topic.deleted_below(topic.segment(segment.id().segment).ok()?.segment);
+            Some(ReadableSegment { groups, session, segment, deleted_below, view, isolation })
+        });
+        readers.collect()
+    }
+
     /// Watches a segment whose reads are relayed to this owner.
     #[must_use]
     pub fn reported_ends(&self, owner: &OwningBroker) -> ReportedEnds {
@@ -431,17 +452,27 @@ impl ReadableSegment<'_> {
     /// client may have read further at the next owner.
     pub async fn begin_at(&self, offset: i64) -> Result<u64, ReadFailure> {
         let (start, end) = (self.start(), self.log_end());
-        if let Ok(offset) = u64::try_from(offset)
-            && offset <= end
-            && (offset >= start || self.has_promoted_messages())
-        {
-            self.segment.ledger().follow();
-            return Ok(offset.max(start));
+        if let Some(from) = self.begin_within(offset, start, end) {
+            return Ok(from);
         }
         if offset > end.cast_signed() {
             confirm_owner(&self.groups.core, &self.segment).await?;
         }
         Err(ReadFailure::OutOfRange(format!("offset {offset} is not within {start} to {end}")))
+    }
+
+    /// As [`Self::begin_at`]; none where that would fail.
+    #[must_use]
+    pub fn try_begin_at(&self, offset: i64) -> Option<u64> {
+        self.begin_within(offset, self.start(), self.log_end())
+    }
+
+    fn begin_within(&self, offset: i64, start: u64, end: u64) -> Option<u64> {
+        let offset = u64::try_from(offset).ok()?;
+        (offset <= end && (offset >= start || self.has_promoted_messages())).then(|| {
+            self.segment.ledger().follow();
+            offset.max(start)
+        })
     }
 
     /// Reads about `bytes_max` bytes of batches from the one that contains `from`, which must be before the end. Offsets without

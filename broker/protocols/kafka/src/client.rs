@@ -1,6 +1,9 @@
 //! An authenticated Kafka client and its default namespace.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    fmt::Write,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use geminga_core::{Refusal, Session, Topic};
 use geminga_groups::ReadableTopic;
@@ -50,8 +53,15 @@ impl Client {
 
     /// The client of a request, as its group knows it.
     pub(super) fn as_member(&self, header: &RequestHeader) -> group::Client {
-        let id = header.client_id[..header.client_id.floor_char_boundary(200)].to_owned();
+        let id = short_id(header).to_owned();
         group::Client { id, host: format!("/{}", self.session.client_address()) }
+    }
+
+    /// The [`reader_hash`] of [`Self::as_member`].
+    pub(super) fn reader_hash(&self, header: &RequestHeader) -> u32 {
+        let mut text = String::with_capacity(256);
+        let _never_fails = write!(text, "/{} {}", self.session.client_address(), short_id(header));
+        key_hash(text.as_bytes())
     }
 
     /// Counts a failure on its way out.
@@ -121,6 +131,10 @@ impl Client {
         let found = found.filter(|topic| self.uuid_of(topic) == uuid);
         found.ok_or_else(|| Failure::new(Code::UNKNOWN_TOPIC_ID, "no topic has this id"))
     }
+}
+
+fn short_id(header: &RequestHeader) -> &str {
+    &header.client_id[..header.client_id.floor_char_boundary(200)]
 }
 
 /// Fetches name no group, so a partition's owner finds those of a group member by this hash.

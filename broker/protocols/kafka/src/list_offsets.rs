@@ -19,12 +19,7 @@ use geminga_kafka_protocol::{
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    client::{Client, reader_hash},
-    configs::Kept,
-    distinct,
-    failure::Failure,
-    fetch::isolation,
-    in_turns, relay,
+    client::Client, configs::Kept, distinct, failure::Failure, fetch::isolation, in_turns, relay,
 };
 
 /// Timestamps with a special meaning.
@@ -180,7 +175,7 @@ async fn here(
     Ok(find(client, topic, wanted, isolation_level).await?.map(|found| {
         if let Some((end, _)) = found.filter(|_| wanted.timestamp == LATEST) {
             let (segment, read) = (partition_index.cast_unsigned(), ExternalRead::EndAt(end));
-            let reader = reader_hash(&client.as_member(header));
+            let reader = client.reader_hash(header);
             client.kafka.services.groups.note_external_read(topic, segment, reader, read);
         }
         let (offset, timestamp) = found.map_or((-1, -1), |(at, time)| (at.cast_signed(), time));

@@ -1,6 +1,6 @@
 //! Reads the partitions that this broker owns.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -136,6 +136,7 @@ impl Fetch<'_> {
         // librdkafka's position follows only records and markers, and applications wait for it to reach the end offset.
         let takes_marker = self.header.version >= HIDES_MARKERS_SINCE
             && isolation(self.request.isolation_level) == Isolation::Committed;
+        let mut allowed: BTreeSet<Arc<str>> = BTreeSet::new();
         for mut part in std::mem::take(&mut self.local) {
             // Only offsets without records were passed. A client that reads up to the end offset must get past them too.
             let answer = &mut part.answer;
@@ -149,12 +150,12 @@ impl Fetch<'_> {
                 });
             }
             // A grant may have been taken away meanwhile.
-            if has_waited
-                && !answer.records.0.is_empty()
-                && let Err(refusal) = part.reader.check_access()
-            {
-                self.fail(part.key, None, refusal.into());
-                continue;
+            if has_waited && !answer.records.0.is_empty() && !allowed.contains(&part.key.0) {
+                if let Err(refusal) = part.reader.check_access() {
+                    self.fail(part.key, None, refusal.into());
+                    continue;
+                }
+                allowed.insert(Arc::clone(&part.key.0));
             }
             let omitted = part.omit_runs().await;
             let LocalPart { key, reader, next, answer: fetched, .. } = part;
@@ -180,11 +181,14 @@ impl Fetch<'_> {
         let has_more = |part: &LocalPart<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };
-        let due: Vec<usize> = due.iter().copied().filter(|n| has_more(&self.local[*n])).collect();
+        let mut due = due.to_vec();
+        due.retain(|n| has_more(&self.local[*n]));
+        self.held.reserve(due.len());
         let mut due = due.into_iter().peekable();
         let began = Instant::now();
         while due.peek().is_some() && self.bytes < bytes_max && began.elapsed() < PLACING_MAX {
-            let (mut capacity, mut wave) = (bytes_max - self.bytes, Vec::new());
+            let (mut capacity, mut wave) =
+                (bytes_max - self.bytes, Vec::with_capacity(READS_AT_ONCE));
             while capacity > 0
                 && wave.len() < READS_AT_ONCE
                 && let Some(n) = due.next()

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use geminga_core::{ExternalRead, Refusal, RouteToOwner, config::KAFKA};
 use geminga_groups::{ReadFailure, ReadVisibility, ReadableSegment, ReadableTopic};
-use geminga_kafka_protocol::{Code, messages::FetchedPartition};
+use geminga_kafka_protocol::{
+    Code,
+    messages::{FetchRequest, FetchedPartition},
+};
 use geminga_proto::{ids::SegmentId, reason::Reason};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Fetch, Key, LocalPart, PLACING_MAX, PartitionAnswer, RemotePart, isolation, late};
-use crate::{client::reader_hash, configs::Kept, failure::Failure, in_turns};
+use crate::{configs::Kept, failure::Failure, in_turns};
 
 enum Route<'a> {
     /// With the client's offset, if that is valid.
@@ -22,13 +25,9 @@ enum Route<'a> {
 async fn find<'a>(
     topic: &ReadableTopic<'a>,
     (segment, offset): (u32, i64),
-    isolation_level: i8,
+    view: ReadVisibility,
     zone: &str,
 ) -> Result<Route<'a>, Failure> {
-    let view = ReadVisibility {
-        view: Kept::of(topic.topic()).view(),
-        isolation: isolation(isolation_level),
-    };
     let (owner, is_followed) = match topic.reader(KAFKA, segment, view).await {
         Ok(RouteToOwner::Local(reader)) => {
             let from = reader.begin_at(offset).await;
@@ -47,6 +46,41 @@ async fn find<'a>(
     Ok(Route::Remote(RemotePart { id, owner: (owner.address, is_followed), ends }))
 }
 
+/// The routes of these partitions, each with the client's offset, in their order. Only those that are not loaded here need a future.
+async fn find_all<'a>(
+    topic: &ReadableTopic<'a>,
+    wanted: &[(u32, i64)],
+    request: &FetchRequest,
+    deadline: Instant,
+) -> Vec<Result<Route<'a>, Failure>> {
+    let view = ReadVisibility {
+        view: Kept::of(topic.topic()).view(),
+        isolation: isolation(request.isolation_level),
+    };
+    let loaded = topic.loaded_readers(wanted.iter().map(|one| one.0), view);
+    let (mut known, mut finds) = (Vec::with_capacity(wanted.len()), Vec::new());
+    for (reader, one) in loaded.into_iter().zip(wanted) {
+        let from = reader.as_ref().and_then(|reader| reader.try_begin_at(one.1));
+        match reader.zip(from) {
+            Some((reader, from)) => known.push(Some(Route::Local(reader, Ok(from)))),
+            None => {
+                known.push(None);
+                finds.push(timeout_at(deadline, find(topic, *one, view, &request.rack_id)));
+            }
+        }
+    }
+    let found = if finds.is_empty() { Vec::new() } else { in_turns(finds).await };
+    let mut found = found.into_iter();
+    let mut routes = Vec::with_capacity(known.len());
+    for route in known {
+        routes.push(match route {
+            Some(route) => Ok(route),
+            None => found.next().and_then(Result::ok).unwrap_or_else(|| Err(late())),
+        });
+    }
+    routes
+}
+
 impl<'a> Fetch<'a> {
     /// Routes the partitions that are due. Returns the indexes of the local ones.
     pub(super) async fn route(&mut self) -> Vec<usize> {
@@ -58,7 +92,8 @@ impl<'a> Fetch<'a> {
             let revision = topic.as_ref().ok().map(|topic| topic.topic().revision.0);
             self.state.partitions.note_revision(&name, revision, &mut due);
             client.kafka.metrics.fetched_partitions.inc_by(due.len() as u64);
-            let (mut keys, mut routes) = (Vec::new(), Vec::new());
+            let mut wanted: Vec<(u32, i64)> = Vec::with_capacity(due.len());
+            local.reserve(due.len());
             for index in due {
                 let key = (Arc::clone(&name), index);
                 self.unasked.remove(&key);
@@ -69,26 +104,25 @@ impl<'a> Fetch<'a> {
                         Ok(()) => local.push(n),
                         Err(refusal) => self.fail_here(n, refusal.into()),
                     },
-                    (None, Ok(topic)) => {
+                    (None, Ok(_)) => {
                         let offset = self.state.partitions.get(&key).map_or(0, |it| it.offset);
-                        let route = find(
-                            topic,
-                            (index.cast_unsigned(), offset),
-                            request.isolation_level,
-                            &request.rack_id,
-                        );
-                        routes.push(timeout_at(deadline, route));
-                        keys.push(key);
+                        wanted.push((index.cast_unsigned(), offset));
                     }
                 }
             }
             let Ok(topic) = &topic else { continue };
             topic.note_consumer().await;
-            let (routes, hash) =
-                (in_turns(routes).await, reader_hash(&client.as_member(self.header)));
-            for (key, route) in keys.into_iter().zip(routes) {
-                let id = SegmentId { topic: topic.topic().id, segment: key.1.cast_unsigned() };
-                match route.unwrap_or_else(|_| Err(late())) {
+            if wanted.is_empty() {
+                continue;
+            }
+            let routes = find_all(topic, &wanted, request, deadline).await;
+            let hash = client.reader_hash(self.header);
+            self.local
+                .reserve(routes.iter().filter(|it| matches!(it, Ok(Route::Local(..)))).count());
+            for ((segment, _), route) in wanted.into_iter().zip(routes) {
+                let key: Key = (Arc::clone(&name), segment.cast_signed());
+                let id = SegmentId { topic: topic.topic().id, segment };
+                match route {
                     Ok(Route::Local(reader, from)) => {
                         if let Ok(offset) = &from {
                             client.kafka.services.groups.note_external_read(
