@@ -82,7 +82,7 @@ async fn an_unfinished_oversized_produce_at_the_owner_stops_no_relayed_batch() {
 /// One message for each of these partitions.
 fn partitions_of(name: &str, indexes: &[i32]) -> ProduceTopic {
     let data =
-        |index: &i32| ProducePartition { index: *index, records: Records(vec![plain(&["x"])]) };
+        |index: &i32| ProducePartition { index: *index, records: Records::of(plain(&["x"])) };
     ProduceTopic { name: name.into(), partition_data: indexes.iter().map(data).collect() }
 }
 

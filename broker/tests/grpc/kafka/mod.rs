@@ -203,7 +203,7 @@ impl Wire {
 }
 
 fn produce(topic: &str, index: i32, batch: Bytes) -> ProduceRequest {
-    let partition_data = vec![ProducePartition { index, records: Records(vec![batch]) }];
+    let partition_data = vec![ProducePartition { index, records: Records::of(batch) }];
     ProduceRequest {
         acks: -1,
         topic_data: vec![ProduceTopic { name: topic.into(), partition_data }],

@@ -115,7 +115,7 @@ impl Transactional {
     pub(super) async fn produce(&mut self, indexes: &[i32], values: &[&str]) -> Vec<Code> {
         let data = |&index: &i32| ProducePartition {
             index,
-            records: Records(vec![self.batch(index, values)]),
+            records: Records::of(self.batch(index, values)),
         };
         let partition_data = indexes.iter().map(data).collect();
         let request = ProduceRequest {

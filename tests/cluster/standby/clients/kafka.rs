@@ -111,7 +111,7 @@ impl Connection for Kafka {
     ) -> Result<Option<MessageId>, Failure> {
         let producer = if commits.is_some() { Some(self.begin(value).await?) } else { None };
         let partition_data =
-            vec![ProducePartition { index: 0, records: Records(vec![batch(value, producer)]) }];
+            vec![ProducePartition { index: 0, records: Records::of(batch(value, producer)) }];
         let request = ProduceRequest {
             transactional_id: commits.map(|_| value.into()),
             acks: -1,

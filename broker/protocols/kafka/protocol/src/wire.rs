@@ -6,10 +6,14 @@
 use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use smallvec::SmallVec;
 
 /// Items of all lists of a message together. One may take a byte on the wire, and a hundred in memory.
 pub const ITEMS_MAX: usize = 100_000;
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
+/// The space that a list takes before it is written, so that the buffer does not grow in many small steps.
+const RESERVED_ITEM_BYTES: usize = 48;
+const RESERVED_ITEMS_MAX: usize = 32;
 /// Smaller records are copied into a response; larger ones are written without a copy.
 const COPIED_BELOW_BYTES: usize = 2_048;
 /// So many copied bytes get a buffer of their own, because one that grows copies them again.
@@ -177,7 +181,9 @@ impl Writer {
 
     fn list<T: Wire>(&mut self, items: Option<&[T]>) {
         self.length(items.map(<[T]>::len), 4);
-        items.unwrap_or_default().iter().for_each(|item| item.write(self));
+        let items = items.unwrap_or_default();
+        self.open.reserve(items.len().min(RESERVED_ITEMS_MAX) * RESERVED_ITEM_BYTES);
+        items.iter().for_each(|item| item.write(self));
     }
 }
 
@@ -340,9 +346,14 @@ impl Wire for Bytes {
 
 /// Record batches, in any number of pieces. Decoding gives one piece, a slice of the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Records(pub Vec<Bytes>);
+pub struct Records(pub SmallVec<Bytes, 1>);
 
 impl Records {
+    #[must_use]
+    pub fn of(piece: Bytes) -> Self {
+        Self(std::iter::once(piece).collect())
+    }
+
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()

@@ -268,7 +268,7 @@ impl Fetch<'_> {
             // Others may wait for its charge.
             self.is_due |= read.charge.is_some();
             let first = records.len();
-            records.extend(pieces(read));
+            records.extend(pieces(read).into_iter().filter(|piece| !piece.is_empty()));
             if self.omits && is_stored {
                 match part.runs.last_mut().filter(|(offsets, _)| offsets.end == base) {
                     Some((offsets, pieces)) => (offsets.end, pieces.end) = (end, records.len()),

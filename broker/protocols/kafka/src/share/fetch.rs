@@ -285,6 +285,7 @@ impl Fetch<'_> {
         }
         acquired.sort_unstable_by_key(|range| range.first_offset);
         let answer = self.answer(partition);
-        (answer.records, answer.acquired_records) = (Records(reply.batches), acquired);
+        (answer.records, answer.acquired_records) =
+            (Records(reply.batches.into_iter().collect()), acquired);
     }
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(mut link: Link) {
             let timestamp = link.scene.wall_ms() as i64;
             let batch = encode(producer_id, *sequence, timestamp, records.clone());
             let partition_data =
-                vec![ProducePartition { index: partition, records: Records(vec![batch]) }];
+                vec![ProducePartition { index: partition, records: Records::of(batch) }];
             let topic_data = vec![ProduceTopic { name: TOPIC.into(), partition_data }];
             let request =
                 ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };

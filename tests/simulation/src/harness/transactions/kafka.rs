@@ -261,8 +261,7 @@ fn produce_request(
     let options = RecordEncodeOptions { version: 2, compression: Compression::None };
     let mut bytes = BytesMut::new();
     RecordBatchEncoder::encode(&mut bytes, &vec![record], &options).expect("encoded");
-    let partition_data =
-        vec![ProducePartition { index: 0, records: Records(vec![bytes.freeze()]) }];
+    let partition_data = vec![ProducePartition { index: 0, records: Records::of(bytes.freeze()) }];
     let topic_data = vec![ProduceTopic { name: topic.into(), partition_data }];
     ProduceRequest { transactional_id, acks: -1, timeout_ms: 30_000, topic_data }
 }

@@ -43,7 +43,7 @@ fn fingerprint(bytes: &Bytes) -> Fingerprint {
 }
 
 fn answer(batches: &[Bytes]) -> FetchedPartition {
-    FetchedPartition { records: Records(vec![batches.concat().into()]), ..Default::default() }
+    FetchedPartition { records: Records::of(batches.concat().into()), ..Default::default() }
 }
 
 /// A partition of Kafka.

@@ -138,11 +138,13 @@ fn tagged_fields_inside_of_lists_are_skipped_whether_kafka_knows_them_or_not() {
 fn records_in_pieces_arrive_as_one_and_large_pieces_are_not_copied() {
     let pieces =
         [16, 5_000, 0, 16, 100, 9_000].map(|length| Bytes::from(vec![length as u8; length]));
-    let partitions =
-        vec![
-            FetchedPartition { records: Records(pieces.to_vec()), ..FetchedPartition::default() };
-            2
-        ];
+    let partitions = vec![
+        FetchedPartition {
+            records: Records(pieces.iter().cloned().collect()),
+            ..FetchedPartition::default()
+        };
+        2
+    ];
     let answer = FetchResponse {
         responses: vec![FetchedTopic { topic: "t".into(), partitions }],
         ..FetchResponse::default()
