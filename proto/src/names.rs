@@ -116,8 +116,8 @@ impl NamespaceName {
     /// # Errors
     /// [`NameError`] when a part is not a name or the number of parts differs.
     pub fn parse(text: &str) -> Result<Self, NameError> {
-        let parts: Vec<&str> = text.split('/').collect();
-        let [tenant, namespace] = parts[..] else {
+        let parts = text.split_once('/').filter(|(_, namespace)| !namespace.contains('/'));
+        let Some((tenant, namespace)) = parts else {
             return Err(NameError::Form { got: printable(text), form: "tenant/namespace" });
         };
         check("namespace", namespace)?;
@@ -175,6 +175,13 @@ impl TopicName {
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
+    }
+
+    /// The same text as `to_string`, with one allocation.
+    #[must_use]
+    pub fn full_text(&self) -> String {
+        let namespace = &self.namespace;
+        [namespace.tenant().as_str(), namespace.namespace(), self.topic()].join("/")
     }
 
     /// The topic and the segment that a name of the form `TOPIC-partition-N` stands for among Pulsar clients.

@@ -118,8 +118,7 @@ fn produce(stream: &mut TcpStream, sequence: i32) {
         request.put_u32(batch.len() as u32);
         request.put_slice(&batch);
     }
-    let length = (request.len() as u32).to_be_bytes().to_vec();
-    stream.write_all(&[length, request].concat()).expect("writable");
+    send(stream, &request);
     let mut answer: Vec<u8> = vec![0; 19 + 22 * PARTITIONS as usize + 4];
     stream.read_exact(&mut answer).expect("an answer");
     for (index, partition) in (0..PARTITIONS).zip(answer[19..].chunks(22)) {
@@ -163,14 +162,18 @@ fn commit(stream: &mut TcpStream, offset: i32) -> bool {
         request.put_i64(offset.into());
         request.put_slice(b"\0\x06member");
     }
-    let answer = exchange(stream, &request);
-    answer[15..].chunks(6).all(|partition| partition[4..] == [0, 0])
+    send(stream, &request);
+    receive(stream)[15..].chunks(6).all(|partition| partition[4..] == [0, 0])
 }
 
-/// Sends a request, and returns the answer from its correlation id on.
-fn exchange(stream: &mut TcpStream, request: &[u8]) -> Vec<u8> {
-    let mut length = (request.len() as u32).to_be_bytes();
+fn send(stream: &mut TcpStream, request: &[u8]) {
+    let length = (request.len() as u32).to_be_bytes();
     stream.write_all(&[&length[..], request].concat()).expect("writable");
+}
+
+/// The next answer, from its correlation id on.
+fn receive(stream: &mut TcpStream) -> Vec<u8> {
+    let mut length = [0; 4];
     stream.read_exact(&mut length).expect("an answer");
     let mut answer = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut answer).expect("an answer");
@@ -181,9 +184,14 @@ fn exchange(stream: &mut TcpStream, request: &[u8]) -> Vec<u8> {
 fn with_topic(data: &Path) -> (Standalone, TcpStream) {
     let server = start(data, "127.0.0.1:0");
     server.ok(&["topic", "create", "t", "--segments", &PARTITIONS.to_string()]);
+    let stream = connect(&server);
+    (server, stream)
+}
+
+fn connect(server: &Standalone) -> TcpStream {
     let stream = TcpStream::connect(server.kafka.as_ref().expect("named")).expect("it listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
-    (server, stream)
+    stream
 }
 
 /// The allocations of the whole process during `work`, so also those of its bookie.
@@ -211,4 +219,41 @@ fn a_commit_of_a_hundred_offsets_takes_1000_allocations() {
     let count = total / f64::from(COMMITS);
     println!("{count:.0} allocations");
     assert!(count > 0.0 && count <= 1_000.0, "{count:.0} allocations for each commit");
+}
+
+/// Sends a Fetch without a session for all partitions of the topic `t`, which waits until each has a batch at this offset.
+fn begin_fetch(stream: &mut TcpStream, offset: i32) {
+    // Fetch, version 4, correlation id 7, no client id, no replica.
+    let mut request: Vec<u8> = vec![0, 1, 0, 4, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
+    request.put_i32(30_000);
+    request.put_i32(PARTITIONS * batch(0).len() as i32);
+    request.put_i32(50 << 20);
+    request.put_slice(&[0, 0, 0, 0, 1, 0, 1, b't']);
+    request.put_i32(PARTITIONS);
+    for index in 0..PARTITIONS {
+        request.put_i32(index);
+        request.put_i64(offset.into());
+        request.put_i32(1 << 20);
+    }
+    send(stream, &request);
+}
+
+#[test]
+fn a_batch_among_a_hundred_takes_20_allocations_from_its_produce_to_its_fetch() {
+    const REQUESTS: i32 = 40;
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let (server, mut producer) = with_topic(data.path());
+    let mut consumer = connect(&server);
+    produce(&mut producer, 0);
+    let mut carry = |sequence: i32| {
+        begin_fetch(&mut consumer, sequence);
+        produce(&mut producer, sequence);
+        let bytes = receive(&mut consumer).len();
+        assert!(bytes > PARTITIONS as usize * batch(0).len(), "an answer of {bytes} bytes");
+    };
+    (1..10).for_each(&mut carry);
+    let total = allocations_of(&server, || (10..10 + REQUESTS).for_each(carry));
+    let count = total / f64::from(REQUESTS * PARTITIONS);
+    println!("{count:.1} allocations");
+    assert!(count > 0.0 && count <= 20.0, "{count:.1} allocations for each batch");
 }

@@ -180,7 +180,7 @@ impl ConsumerGroups {
     }
 
     fn check_read(&self, session: &Session, name: &TopicName) -> Result<(), Refusal> {
-        let request = PeekRequest { topic: name.to_string(), ..PeekRequest::default() };
+        let request = PeekRequest { topic: name.full_text(), ..PeekRequest::default() };
         self.core.check(&session.connection, &request)
     }
 

@@ -116,7 +116,7 @@ impl Publishing {
         name: &TopicName,
         highest: u32,
     ) -> Result<TopicPublisher<'a>, Refusal> {
-        let request = PublishRequest { topic: name.to_string(), ..PublishRequest::default() };
+        let request = PublishRequest { topic: name.full_text(), ..PublishRequest::default() };
         session.counted(self.core.check(&session.connection, &request))?;
         let topic = match self.core.metadata_cache.topic_named(name) {
             Some(cached) if (highest as usize) < cached.segments.len() => cached,

@@ -147,7 +147,7 @@ pub(super) fn full_name(namespace: &NamespaceName, topic: &str) -> Result<TopicN
     let full = match aliased(topic) {
         _ if topic.contains('/') => topic.to_owned(),
         Some(parts) => format!("{namespace}/{}~dlq", parts.replace(ALIAS_TILDE, "~")),
-        None => format!("{namespace}/{topic}"),
+        None => [namespace.tenant().as_str(), namespace.namespace(), topic].join("/"),
     };
     Ok(TopicName::parse(&full)?)
 }
