@@ -9,7 +9,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 use geminga_base::errors::Refusal;
-use geminga_connections::listener::{InboundFrames, OutboxStream};
+use geminga_connections::listener::{Connection, InboundFrames, OutboxStream};
 use geminga_core::Session;
 use geminga_proto::{
     reason::Reason,
@@ -60,7 +60,7 @@ impl<H: Send + 'static> LocalPublish<H> {
         let open = OpenPublish { heartbeat_ms: HEARTBEAT_MS, ..open.clone() };
         let [first, ping] = [Frame::Open(open), Frame::Ping(Ping::default())]
             .map(|frame| PublishFrame { frame: Some(frame) });
-        Self::open(first, ping, |frames| publishing.publish_stream(session, frames))
+        Self::open(first, |frames| publishing.publish_stream(session, with_pings(frames, ping)))
     }
 }
 
@@ -74,9 +74,11 @@ impl<H: Send + 'static> LocalConsume<H> {
     ) -> Result<(Self, ConsumeOpened), Refusal> {
         use consume_frame::Frame;
         let open = OpenConsume { heartbeat_ms: HEARTBEAT_MS, ..open.clone() };
-        let [first, ping] = [Frame::Open(open), Frame::Ping(Ping::default())]
-            .map(|frame| ConsumeFrame { frame: Some(frame) });
-        let mut stream = Self::open(first, ping, |frames| subscriptions.consume(session, frames))?;
+        let first = ConsumeFrame { frame: Some(Frame::Open(open)) };
+        let mut stream = Self::open(first, |frames| {
+            let is_feed = is_local_feed(&session.connection);
+            subscriptions.consume(session, if is_feed { frames } else { pinging(frames) })
+        })?;
         loop {
             if let Some(consume_reply::Reply::Opened(opened)) = stream.next().await?.reply {
                 return Ok((stream, opened));
@@ -85,28 +87,56 @@ impl<H: Send + 'static> LocalConsume<H> {
     }
 }
 
+/// Whether a stream is a worker's feed at its entry broker. A dispatcher here needs no heartbeats to notice its end, so it sends none
+/// until [`with_feed_pings`] adds them.
+pub(super) fn is_local_feed(connection: &Connection) -> bool {
+    connection.pass().of_worker.is_some()
+}
+
+/// The frames of a stream that goes anywhere but to a dispatcher of this broker.
+pub(super) fn with_feed_pings(
+    connection: &Connection,
+    frames: InboundFrames<ConsumeFrame>,
+) -> InboundFrames<ConsumeFrame> {
+    if is_local_feed(connection) { pinging(frames) } else { frames }
+}
+
+fn pinging(frames: InboundFrames<ConsumeFrame>) -> InboundFrames<ConsumeFrame> {
+    with_pings(frames, ConsumeFrame { frame: Some(consume_frame::Frame::Ping(Ping::default())) })
+}
+
+fn with_pings<F: Clone + Send + 'static>(
+    mut frames: InboundFrames<F>,
+    ping: F,
+) -> InboundFrames<F> {
+    let (mut alarm, mut ping_at) = (Alarm::default(), Instant::now() + PING_EVERY);
+    let pinging = stream::poll_fn(move |context| {
+        if let Poll::Ready(next) = frames.poll_next_unpin(context) {
+            return Poll::Ready(next);
+        }
+        ready!(alarm.poll_until(context, Some(ping_at)));
+        ping_at = Instant::now() + PING_EVERY;
+        Poll::Ready(Some(Ok(ping.clone())))
+    });
+    pinging.boxed()
+}
+
 impl<F: Clone + Send + 'static, R, H: Send + 'static> LocalStream<F, R, H> {
     fn open(
         first: F,
-        ping: F,
         serve: impl FnOnce(InboundFrames<F>) -> Result<OutboxStream<R>, Refusal>,
     ) -> Result<Self, Refusal> {
         let (frames, queue) = mpsc::channel::<(F, Option<H>)>(FRAMES_MAX);
         let queue = Arc::new(Mutex::new(queue));
         let untaken = Arc::downgrade(&queue);
         let opened_at = Instant::now();
-        let (mut first, mut alarm) = (Some(first), Alarm::default());
-        let mut ping_at = opened_at + PING_EVERY;
+        let mut first = Some(first);
         let inbound = stream::poll_fn(move |context| {
             if first.is_some() {
                 return Poll::Ready(first.take());
             }
-            if let Poll::Ready(next) = queue.lock().poll_recv(context) {
-                return Poll::Ready(next.map(|(frame, _taken_now)| frame));
-            }
-            ready!(alarm.poll_until(context, Some(ping_at)));
-            ping_at = Instant::now() + PING_EVERY;
-            Poll::Ready(Some(ping.clone()))
+            let next = ready!(queue.lock().poll_recv(context));
+            Poll::Ready(next.map(|(frame, _taken_now)| frame))
         });
         Ok(Self {
             frames: Some(frames),

@@ -41,8 +41,13 @@ use tokio::{sync::oneshot, time::timeout};
 use tracing::Instrument;
 
 use crate::{
-    Subscriptions, coverage, reader, reader::Reader, reader_filter::ReaderFilter,
-    reader_throttle::ReaderThrottle, splits, start, sticky, takeover, unused,
+    Subscriptions, coverage,
+    local_stream::{is_local_feed, with_feed_pings},
+    reader,
+    reader::Reader,
+    reader_filter::ReaderFilter,
+    reader_throttle::ReaderThrottle,
+    splits, start, sticky, takeover, unused,
 };
 
 /// Runs a stream until it has ended and its outbox is finished.
@@ -98,6 +103,7 @@ async fn open_stream(
     outbox: &mut Option<StreamOutbox<ConsumeReply>>,
 ) -> Result<Option<(End, Option<UnorderedStream>)>, Refusal> {
     if crate::inboxes::is_for_inbox(&open) {
+        let inbound = with_feed_pings(connection, inbound);
         return Box::pin(crate::inboxes::serve(shared, connection, open, inbound, outbox))
             .await
             .map(|()| None);
@@ -121,6 +127,7 @@ async fn open_stream(
             let Some(outbox) = outbox else { return Ok(None) };
             drop(source); // the owner parses the original frame
             let remote = relay::RemoteSegment { id, owner };
+            let inbound = with_feed_pings(connection, inbound);
             return relay::consume(&shared.core, connection, remote, open, inbound, outbox)
                 .await
                 .map(|()| None);
@@ -185,9 +192,13 @@ async fn open_stream(
     takeover::place(shared, &segment, &subscription, open.create_at()).await?;
     let Some(outbox) = outbox.take() else { return Ok(None) };
     let (ended, end) = oneshot::channel();
+    let mut life = shared.core.life(connection, open.heartbeat_ms);
+    if is_local_feed(connection) {
+        life.stop_beats();
+    }
     let attach = AttachRequest {
         principal: connection.pass().caller.principal.as_str().to_owned(),
-        life: shared.core.life(connection, open.heartbeat_ms),
+        life,
         spec: ConsumerSpec { caller: Some(connection.pass().address), warning, ..spec },
         layout_epoch: topic.layout_epoch,
         segments: u32::try_from(topic.segments.len()).unwrap_or(u32::MAX),

@@ -121,6 +121,11 @@ impl StreamLiveness {
         }
     }
 
+    /// For a client in this process, which can be asked to reconnect but is never silent.
+    pub fn stop_beats(&mut self) {
+        self.beat_at = None;
+    }
+
     /// Records that a frame arrived.
     pub fn heard(&mut self) {
         self.heard = true;
