@@ -29,6 +29,7 @@ use crate::{
     driver::{Driver, Gathering},
     error::Error,
     failover::Slack,
+    rest::RestGroups,
 };
 
 #[derive(Debug)]
@@ -46,6 +47,7 @@ pub(crate) struct Contact {
     is_verified: AtomicBool,
     /// Cancelled when another server has answered while this one was silent.
     replaced: CancellationToken,
+    pub(crate) rest_groups: RestGroups,
 }
 
 impl Contact {
@@ -58,6 +60,7 @@ impl Contact {
             is_retired: false.into(),
             is_verified: false.into(),
             replaced: CancellationToken::new(),
+            rest_groups: RestGroups::default(),
         })
     }
 

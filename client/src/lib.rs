@@ -74,6 +74,7 @@ mod propagation;
 mod queue;
 mod record;
 mod request;
+mod rest;
 pub mod routing;
 pub mod schemas;
 mod signal;
