@@ -395,18 +395,27 @@ pub async fn create_subscription(
 ) -> Result<Subscription, Refusal> {
     let ends_reservation =
         settings.is_some() && !beginning.attributes.starts_with(Subscription::RESERVED_MARK);
-    for _ in 0..TRIES_MAX {
-        let subscription =
+    for round in 0..TRIES_MAX {
+        let begun =
             begin_subscription(context, topic, name, beginning.clone(), settings, letters_by)
                 .await?;
-        if subscription.state == State::Ready {
-            if ends_reservation && subscription.is_reserved() {
+        let ready = if begun.state == State::Ready {
+            Some(begun)
+        } else if round == 0 && !topic.deleting {
+            // The next round may have to give a placeholder its settings.
+            make_ready(context, topic, &begun).await?.filter(|made| !made.flags.is_placeholder)
+        } else {
+            finish_subscription(context, topic, &begun).await?;
+            None
+        };
+        match ready {
+            Some(ready) if ends_reservation && ready.is_reserved() => {
                 return end_reservation(context, topic, name).await;
             }
-            return Ok(subscription);
+            Some(ready) => return Ok(ready),
+            // Read the current state again.
+            None => {}
         }
-        finish_subscription(context, topic, &subscription).await?;
-        // Read the current state again.
     }
     Err(Refusal::new(
         Reason::MetadataUnavailable,
@@ -473,10 +482,20 @@ pub async fn finish_subscription(
         let message = format!("topic {} was deleted", topic.name);
         return Err(Refusal::new(Reason::TopicNotFound, message));
     };
-    if make_cursors(context, &topic, subscription).await.map_err(goes_on)? {
-        catalog.subscription_ready(&topic, subscription).await?;
+    make_ready(context, &topic, subscription).await.map(drop)
+}
+
+/// None if the subscription or the topic has changed since it was read.
+#[boxed]
+async fn make_ready(
+    context: &SharedContext,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<Option<Subscription>, Refusal> {
+    if !make_cursors(context, topic, subscription).await.map_err(goes_on)? {
+        return Ok(None);
     }
-    Ok(())
+    context.catalog.subscription_ready(topic, subscription).await
 }
 
 /// Checks the filter, priorities, expiry and length limits for a subscription of this type.

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use geminga_metadata::{Key, KeyValue, MetadataStore, Op, Txn, keys};
 use geminga_proto::{
     ids::{Bundle, SegmentId},
+    names::SubscriptionName,
     storage::v1::Claim,
 };
 use prost::Message;
 use tokio::time::{pause, sleep};
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, open_consume};
 
 const TOPIC: &str = "public/default/t";
 const BUNDLES: u32 = 1_024;
@@ -59,6 +60,19 @@ async fn the_policies_of_a_loaded_topic_are_read_only_after_a_change() {
         sleep(Duration::from_secs(100)).await;
         assert_eq!(cluster.reads_by_key.lock().get(&key), Some(&1));
     }
+}
+
+#[tokio::test]
+async fn the_first_consumer_of_a_subscription_reads_its_key_five_times() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    client.producer(TOPIC).await.publish(1, "one").await;
+    let name = SubscriptionName::parse("s").expect("a name");
+    let key = keys::subscription(cluster.topic_id(TOPIC).await, &name);
+    let _consumer = client.open_consumer(open_consume(TOPIC, "s")).await.expect("opened");
+    let reads = cluster.reads_by_key.lock().get(&key).copied();
+    assert!(matches!(reads, Some(1..=5)), "{reads:?}");
 }
 
 #[tokio::test]

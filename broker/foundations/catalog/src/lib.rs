@@ -308,12 +308,20 @@ impl Catalog {
 
     /// As [`Self::commit`], also on standby. If a condition failed, it returns the values of all compared keys.
     async fn conflict_of(&self, txn: &Txn) -> Result<Option<Vec<Option<KeyValue>>>, Refusal> {
+        Ok(self.outcome_of(txn).await?.err())
+    }
+
+    /// The revision of the change, or else what [`Self::conflict_of`] returns.
+    async fn outcome_of(
+        &self,
+        txn: &Txn,
+    ) -> Result<Result<Revision, Vec<Option<KeyValue>>>, Refusal> {
         if !self.may_change() {
             return Err(provisional());
         }
         match timeout(COMMIT_DEADLINE, commit(&self.store, txn, &self.cancel)).await {
-            Ok(Committed::Done(_)) => Ok(None),
-            Ok(Committed::Conflict { found, .. }) => Ok(Some(found)),
+            Ok(Committed::Done(revision)) => Ok(Ok(revision)),
+            Ok(Committed::Conflict { found, .. }) => Ok(Err(found)),
             Ok(Committed::Refused(error)) => Err(error.into()),
             Ok(Committed::Undecided | Committed::Doubtful(_)) | Err(_) => Err(Refusal::new(
                 Reason::DeadlineExceeded,

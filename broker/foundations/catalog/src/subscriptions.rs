@@ -290,6 +290,11 @@ impl Subscription {
         Self::of(topic, name, &found.value, found.mod_revision)
     }
 
+    /// As a read would find it after it was written at this revision.
+    fn as_stored_at(&self, revision: Revision) -> Result<Self, Refusal> {
+        Self::of(self.topic, &self.name, &self.value().encode_value(), revision)
+    }
+
     /// Whether an existing subscription is the one that a caller asks to create.
     ///
     /// # Errors
@@ -422,6 +427,10 @@ impl Catalog {
             coverage,
         } = beginning;
         let key = keys::subscription(topic.id, name);
+        // The transaction compares the topic's revision, so the first try need not read it. A refusal must not rest on an old one.
+        let is_plain = !(topic.deleting || topic.name.is_of_schemas() || flags.is_held);
+        let mut known =
+            (is_plain && topic.standby.is_none() && topic.revision.0 > 0).then(|| topic.clone());
         let _turn = self.subscribing.lock().await;
         for _ in 0..TRIES_MAX {
             if let Some(found) = self.find_subscription(topic.id, name).await? {
@@ -469,8 +478,11 @@ impl Catalog {
                 agreed?;
                 return Ok(found);
             }
-            let Some(topic) = self.topic_by_id(topic.id).await?.filter(|topic| !topic.deleting)
-            else {
+            let stored = match known.take() {
+                None => self.topic_by_id(topic.id).await?,
+                known => known,
+            };
+            let Some(topic) = stored.filter(|topic| !topic.deleting) else {
                 return Err(topic_not_found(&topic.name));
             };
             if !flags.is_held {
@@ -506,7 +518,10 @@ impl Catalog {
                 .when(Compare::Absent(key.clone()))
                 .when(Compare::ModRevision(keys::topic(topic.id), topic.revision))
                 .then(put(key.clone(), &subscription.value()));
-            self.commit(&txn).await?; // whatever the outcome, the next round reads the current state
+            // After a conflict, the next round reads the current state.
+            if let Some(revision) = self.committed_at(&txn).await? {
+                return subscription.as_stored_at(revision);
+            }
         }
         Err(contended("the list of subscriptions"))
     }
@@ -696,7 +711,8 @@ impl Catalog {
         self.commit(&Subscription { state: State::Deleting, ..found.clone() }.write_back()).await
     }
 
-    /// Creating -> Ready, if neither the key nor the topic's layout changed since they were read. False: read again.
+    /// Creating -> Ready, if neither the key nor the topic's layout changed since they were read. Returns it as it is stored then.
+    /// None: read again.
     ///
     /// # Errors
     /// An error of the metadata store.
@@ -705,10 +721,11 @@ impl Catalog {
         &self,
         topic: &Topic,
         subscription: &Subscription,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Option<Subscription>, Refusal> {
         let ready = Subscription { state: State::Ready, ..subscription.clone() };
         let same_topic = Compare::ModRevision(keys::topic(topic.id), topic.revision);
-        self.commit(&ready.write_back().when(same_topic)).await
+        let revision = self.committed_at(&ready.write_back().when(same_topic)).await?;
+        revision.map(|revision| ready.as_stored_at(revision)).transpose()
     }
 
     /// Creating or Ready -> Deleting; returns it, or none when it is gone.

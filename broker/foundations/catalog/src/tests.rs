@@ -181,7 +181,7 @@ async fn a_subscription_is_ready_only_if_the_layout_is_the_one_its_cursors_were_
         .await
         .expect("made");
     catalog.mark_topic_deleting(&made).await.expect("marked");
-    assert!(!catalog.subscription_ready(&made, &sub_s).await.expect("answered"));
+    assert_eq!(catalog.subscription_ready(&made, &sub_s).await, Ok(None));
     let late = catalog
         .begin_subscription(
             &made,
@@ -208,7 +208,10 @@ async fn a_subscription_being_deleted_is_not_found_and_its_key_goes_last() {
         )
         .await
         .expect("made");
-    assert!(catalog.subscription_ready(&made, &begun).await.expect("answered"));
+    assert_eq!(catalog.find_subscription(made.id, &sub("s")).await, Ok(Some(begun.clone())));
+    let ready = catalog.subscription_ready(&made, &begun).await.expect("answered");
+    assert!(ready.is_some());
+    assert_eq!(catalog.find_subscription(made.id, &sub("s")).await, Ok(ready));
     let marked = catalog
         .mark_subscription_deleting(made.id, &sub("s"))
         .await

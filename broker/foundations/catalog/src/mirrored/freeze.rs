@@ -63,16 +63,25 @@ impl Catalog {
     /// STANDBY; an error of the metadata store.
     #[boxed]
     pub async fn commit(&self, txn: &Txn) -> Result<bool, Refusal> {
+        Ok(self.committed_at(txn).await?.is_some())
+    }
+
+    /// As [`Self::commit`], with the revision of the change.
+    #[boxed]
+    pub(crate) async fn committed_at(&self, txn: &Txn) -> Result<Option<Revision>, Refusal> {
         if txn.changes.iter().all(|op| owner_of(op.key()).is_none()) {
-            return Ok(self.conflict_of(txn).await?.is_none());
+            return Ok(self.outcome_of(txn).await?.ok());
         }
         let own = txn.compares.len();
         for _ in 0..TRIES_MAX {
             let guarded = self.while_writable(txn.clone()).await?;
-            let Some(found) = self.conflict_of(&guarded).await? else { return Ok(true) };
+            let found = match self.outcome_of(&guarded).await? {
+                Ok(revision) => return Ok(Some(revision)),
+                Err(found) => found,
+            };
             let found = found.get(own..).unwrap_or_default();
             if all_hold(&guarded.compares[own..], found) {
-                return Ok(false);
+                return Ok(None);
             }
             self.note_paired(found[0].as_ref())?;
         }
