@@ -173,6 +173,7 @@ impl Tail {
         own.aged = own.queue.back().map(|last| (last.end(), Instant::now()));
         own.is_holder = own.aged.is_some();
         if !own.is_holder {
+            own.expired = 0;
             drop(own);
             self.cache.update_holder(self.id, &self.own);
         }
