@@ -154,25 +154,36 @@ pub fn cut(payload: &Bytes, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
 /// # Errors
 /// As [`cut`].
 pub fn cut_indexed(payload: &Bytes, index: &Index, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
-    let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(Bytes::new()) };
-    let mut found = Vec::with_capacity(runs.len()); // where each run lies
-    let mut known = (0, 0);
+    cut_runs(payload, index, runs.iter().cloned())
+}
+
+/// As [`cut_indexed`]. One run costs no allocation either.
+///
+/// # Errors
+/// As [`cut`].
+pub fn cut_runs(
+    payload: &Bytes,
+    index: &Index,
+    runs: impl ExactSizeIterator<Item = Range<u32>>,
+) -> Result<Bytes, Damaged> {
+    let count = runs.len();
+    // For each run, the empty records before it and its bytes.
+    let mut found = Vec::with_capacity(if count > 1 { count } else { 0 });
+    let (mut known, mut size) = ((0_u32, 0_usize), 0_usize);
     for run in runs {
+        let gap = if found.is_empty() { 0 } else { run.start.saturating_sub(known.0) };
         let begins = index.find(payload, known, run.start)?;
         known = (run.end, index.find(payload, (run.start, begins), run.end)?);
-        found.push(begins..known.1);
+        if count == 1 {
+            return Ok(payload.slice(begins..known.1));
+        }
+        size += EMPTY_RECORD.len() * gap as usize + (known.1 - begins);
+        found.push((gap, begins..known.1));
     }
-    if let [only] = &found[..] {
-        return Ok(payload.slice(only.clone()));
-    }
-    let bytes: usize = found.iter().map(Range::len).sum();
-    let mut cut =
-        Vec::with_capacity(bytes + EMPTY_RECORD.len() * (last.end - first.start) as usize);
-    let mut next = first.start;
-    for (run, bytes) in runs.iter().zip(found) {
-        (next..run.start).for_each(|_| cut.extend_from_slice(&EMPTY_RECORD));
+    let mut cut = Vec::with_capacity(size);
+    for (gap, bytes) in found {
+        (0..gap).for_each(|_| cut.extend_from_slice(&EMPTY_RECORD));
         cut.extend_from_slice(&payload[bytes]);
-        next = run.end;
     }
     Ok(cut.into())
 }

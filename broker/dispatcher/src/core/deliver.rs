@@ -266,9 +266,9 @@ impl<B: DispatchBatch> Dispatcher<B> {
             &self.tracker,
             &self.chunks,
         );
-        let batch = batch.cut(&runs);
-        // The caller cuts a compressed batch for a feed.
-        let bytes = if jobs.is_some() { batch.feed_bytes(&runs) } else { batch.bytes() };
+        let terms = self.tracker.members.get(consumer).map(|known| known.cut_terms());
+        let batch = batch.cut(&runs, terms.unwrap_or_default());
+        let bytes = batch.bytes();
         self.tracker.change_consumer(consumer, |known| known.use_credit(messages, bytes));
         self.tracker.size_window(consumer);
         self.tracker.members.was_served(consumer);

@@ -91,10 +91,10 @@ pub use settings::{
 pub use splits::SplitEvents;
 pub use transactions::TransactionEvents;
 pub use types::{
-    BatchDelivery, ChunkPosition, ClaimedMessages, DeadLetter, DeadLetterCause, DispatchBatch,
-    DispatchCounts, DispatcherAction, FeedOffer, FeedOpen, FeedTake, GrantedClaims, JobConditions,
-    MessageLease, PoisonSuspect, PresentedHandle, ReadPurpose, RecordFailed, RecordedChange,
-    Redelivery, RestoredSubscription, SettleDecision, SettleRefused, SettleVerb,
+    BatchDelivery, ChunkPosition, ClaimedMessages, CutTerms, DeadLetter, DeadLetterCause,
+    DispatchBatch, DispatchCounts, DispatcherAction, FeedOffer, FeedOpen, FeedTake, GrantedClaims,
+    JobConditions, MessageLease, PoisonSuspect, PresentedHandle, ReadPurpose, RecordFailed,
+    RecordedChange, Redelivery, RestoredSubscription, SettleDecision, SettleRefused, SettleVerb,
     SubscriptionLength,
 };
 pub use views::{

@@ -70,17 +70,11 @@ pub trait DispatchBatch: Clone {
     fn chunk(&self) -> Option<ChunkPosition> {
         None
     }
-    /// The part of the batch that a delivery of these runs needs: a smaller batch with the same messages in these runs, under the
-    /// same offsets, or the batch itself.
-    fn cut(&self, runs: &[(u64, u64)]) -> Self {
-        let _all_of_it = runs;
+    /// The batch for one delivery of these runs. Its [`Self::bytes`] are exactly those that the consumer is sent.
+    fn cut(&self, _runs: &[(u64, u64)], _terms: CutTerms) -> Self {
         self.clone()
     }
-    /// The bytes that a feed is sent for these runs of a batch that [`Self::cut`] has returned.
-    fn feed_bytes(&self, _runs: &[(u64, u64)]) -> u64 {
-        self.bytes()
-    }
-    /// False if [`Self::cut`] returns all of a large batch.
+    /// False if [`Self::cut`] may return all of a large batch.
     fn can_be_cut(&self) -> bool {
         true
     }
@@ -92,6 +86,13 @@ pub trait DispatchBatch: Clone {
     fn end(&self) -> u64 {
         self.base() + u64::from(self.count())
     }
+}
+
+/// The state of a consumer that decides how a batch may be cut for it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CutTerms {
+    /// Its credit before the delivery.
+    pub credit_bytes: u64,
 }
 
 /// A part of a message that was too large for one batch.
@@ -398,7 +399,7 @@ pub enum DispatcherAction<B> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchDelivery<B> {
     pub consumer: u64,
-    /// The whole batch.
+    /// The result of [`DispatchBatch::cut`].
     pub batch: B,
     /// The offsets of the batch that are delivered, as half-open runs in order.
     pub runs: Vec<(u64, u64)>,

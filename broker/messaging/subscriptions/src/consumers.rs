@@ -237,14 +237,14 @@ impl<S: ConsumerStream> Consumers<S> {
         }
     }
 
-    /// Moves a delivery's runs into its message. A first attempt may be a redelivery too, since an attempt does not count after a
+    /// Moves a delivery's runs into its messages: one for each part. A first attempt may be a redelivery too, since an attempt does not count after a
     /// crash (L4) or for a suspected poison message (L7). `was_delivered`: an earlier owner may have delivered one of the messages.
-    pub(super) fn message(
+    pub(super) fn messages(
         &mut self,
         dispatcher: &Dispatcher<Queued>,
         delivery: &mut BatchDelivery<Queued>,
         was_delivered: bool,
-    ) -> v1::Delivery {
+    ) -> impl Iterator<Item = v1::Delivery> + use<S> {
         let BatchDelivery { consumer, attempt, lease_ms, .. } = *delivery;
         let redelivered = self.any_as_queue
             && self.by_id.get(&consumer).is_some_and(|consumer| consumer.as_queue)
@@ -252,8 +252,16 @@ impl<S: ConsumerStream> Consumers<S> {
                 || was_delivered
                 || dispatcher.consumers().has_suspected_poison(delivery));
         let handle = self.handle(consumer, attempt, dispatcher.seeks());
-        let message = delivery_of(&delivery.batch.stored, offset_ranges(take(&mut delivery.runs)));
-        v1::Delivery { attempt, handle, redelivered, lease_ms, ..message }
+        let (parts, runs) = (take(&mut delivery.batch.parts), take(&mut delivery.runs));
+        let whole =
+            parts.is_empty().then(|| delivery_of(&delivery.batch.stored, offset_ranges(runs)));
+        whole.into_iter().chain(parts).map(move |message| v1::Delivery {
+            attempt,
+            handle: handle.clone(),
+            redelivered,
+            lease_ms,
+            ..message
+        })
     }
 
     /// `held` is released when the consumer's connection takes the message.

@@ -13,7 +13,7 @@
 //! - `start`: the first command starts a dispatcher's task, which ends when it is idle; `settings`: sends it changed settings;
 //! - `task`: owns the pure dispatcher and the consumers; `durable`: converts between dispatcher and cursor log;
 //! - `segment_reader`: every read of a segment without a cursor;
-//! - `read_budget`: the memory for messages on their way to clients;
+//! - `read_budget`: the memory for messages on their way to clients; `parts`: cuts a delivery down to its messages;
 //! - `handle`: the signed handle of a delivery; `forwarder`: stores numbered messages in a topic or inbox;
 //! - `dead_letters`: publishes their `copies`; `service`, `calls`, `pull`, `peek`, `delayed`, `due`, `reader` (with its `reader_throttle`): the RPCs;
 //! - `router`: dead letters for queues that the extension chooses; `reader_filter`: a reader's filter; `reader_call`: a reader without a stream;
@@ -57,6 +57,7 @@ mod leased_pull;
 mod local_stream;
 mod log_read;
 mod metrics;
+mod parts;
 mod peek;
 mod pull;
 mod queue_access;

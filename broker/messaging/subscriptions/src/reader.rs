@@ -1,9 +1,6 @@
 //! Reads without a subscription: a stream from a given position. It moves no cursor, settles nothing and delays no consumer.
 
-use std::{
-    ops::Range,
-    sync::{Arc, OnceLock},
-};
+use std::sync::Arc;
 
 use futures::StreamExt;
 use geminga_base::{errors::Refusal, storage_errors};
@@ -13,13 +10,10 @@ use geminga_ownership::{Segment, dispatchers::ConsumeFrames};
 use geminga_proto::{
     ids::Offset,
     reason::Reason,
-    records,
-    storage::v1::EntryHeader,
     v1::{
-        Codec, ConsumeFrame, ConsumeOpened, ConsumeReply, Credit, Delivery, OffsetRange,
-        OpenConsume, PayloadFormat, QueueSettings, ReadFrom, ReaderAt, RecordIndex, SettleRefused,
-        SubscriptionStart, consume_frame::Frame, consume_reply::Reply, read_from::From as Place,
-        settle::Verb,
+        ConsumeFrame, ConsumeOpened, ConsumeReply, Credit, Delivery, OffsetRange, OpenConsume,
+        PayloadFormat, QueueSettings, ReadFrom, ReaderAt, SettleRefused, SubscriptionStart,
+        consume_frame::Frame, consume_reply::Reply, read_from::From as Place, settle::Verb,
     },
 };
 use geminga_runtime::waits::PollOnWake;
@@ -31,6 +25,7 @@ use tokio::{
 use crate::{
     Subscriptions,
     handle::invalid,
+    parts::{header_of, single_part},
     read_budget,
     reader_filter::ReaderFilter,
     reader_throttle::ReaderThrottle,
@@ -44,8 +39,6 @@ use crate::{
 pub(super) const NEXT_OFFSET: &str = "next_offset";
 /// Bytes that a reader's stream asks for in one read, at most.
 const READ_BYTES: u64 = 256 * 1024;
-/// Batches below this size are sent whole, bytes.
-const CUT_BYTES_MIN: usize = 1024;
 /// Pause after a failed read.
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -60,70 +53,14 @@ pub(super) fn as_stored(stored: &StoredBatch) -> Delivery {
 
 /// A delivery of these messages of a stored batch, without handle and attempt.
 pub(super) fn delivery_of(stored: &StoredBatch, deliver: Vec<OffsetRange>) -> Delivery {
-    let header = &stored.header;
-    let (producer, index) = (header.producer.as_ref(), header.index.as_ref());
+    let index = stored.header.index.as_ref();
     Delivery {
-        base_offset: stored.base_offset.0,
-        count: header.count,
-        format: header.format,
-        codec: header.codec,
-        uncompressed_size: header.uncompressed_size,
-        publish_time_ms: header.publish_time_ms,
-        producer_name: producer.map(|p| p.name.clone()).unwrap_or_default(),
-        lo_sequence: producer.map_or(0, |p| p.lo_sequence),
-        hi_sequence: producer.map_or(0, |p| p.hi_sequence),
-        deliver,
         payload: stored.payload.clone(),
-        traceparent: header.traceparent.clone(),
         deliver_at_ms: index.map(|index| index.deliver_at_ms.clone()).unwrap_or_default(),
         priority: index.map(|index| index.priority.clone()).unwrap_or_default(),
         ttl_ms: index.map(|index| index.ttl_ms.clone()).unwrap_or_default(),
-        ..Delivery::default()
+        ..header_of(stored, deliver)
     }
-}
-
-/// The batch without the messages outside these half-open runs, if they are most of it. A compressed batch is sent whole:
-/// decompressing it costs more than it saves. The first cut fills `index`, for a batch that may be cut many times.
-pub(super) fn part_of(
-    stored: &StoredBatch,
-    runs: &[(u64, u64)],
-    index: Option<&OnceLock<records::Index>>,
-) -> Option<StoredBatch> {
-    let (header, base) = (&stored.header, stored.base_offset.0);
-    let messages: u64 = runs.iter().map(|(start, end)| end - start).sum();
-    let plain = header.codec() == Codec::Unspecified && header.format() == PayloadFormat::Native;
-    if !plain || messages * 2 > u64::from(header.count) || stored.payload.len() < CUT_BYTES_MIN {
-        return None;
-    }
-    let runs: Vec<Range<u32>> =
-        runs.iter().map(|(start, end)| (start - base) as u32..(end - base) as u32).collect();
-    let (first, last) = (runs.first()?, runs.last()?);
-    let payload = match index.map(|index| index.get_or_init(|| records::Index::of(&stored.payload)))
-    {
-        Some(index) => records::cut_indexed(&stored.payload, index, &runs),
-        None => records::cut(&stored.payload, &runs),
-    };
-    // A batch that cannot be cut is damaged: the consumer's decoder will say so.
-    let payload = payload.ok()?;
-    let base_offset = stored.base_offset.advance(first.start.into());
-    let schedules = header.index.as_ref().filter(|whole| whole.schedule_bytes() > 0).map(|whole| {
-        let mut part = RecordIndex::default();
-        part.copy_schedules(whole, first.start as usize..last.end as usize);
-        part
-    });
-    let header = EntryHeader {
-        base_offset: base_offset.0,
-        index: schedules,
-        count: last.end - first.start,
-        publish_time_ms: header.publish_time_ms,
-        producer: header.producer.clone(),
-        format: header.format,
-        codec: header.codec,
-        uncompressed_size: payload.len() as u32,
-        traceparent: header.traceparent.clone(),
-        ..EntryHeader::default()
-    };
-    Some(StoredBatch { base_offset, header, payload })
 }
 
 /// Resolves a position to an offset: the first retained one for a trimmed position, and the end for one beyond it. So a reader of
@@ -438,9 +375,9 @@ impl Reader {
             // Otherwise a reader with little credit would get a large batch again and again.
             if let [only] = delivery.deliver[..]
                 && stored.header.kept_runs.is_empty()
-                && let Some(part) = part_of(&stored, &[(only.first, only.last + 1)], None)
+                && let Some(part) = single_part(&stored, (only.first, only.last + 1))
             {
-                delivery = as_stored(&part);
+                delivery = part;
             }
             let bytes = delivery.payload.len();
             self.skipped = 0;
@@ -518,6 +455,8 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
+    use geminga_proto::storage::v1::EntryHeader;
+
     use super::*;
 
     fn stored(kept_runs: &[u32]) -> StoredBatch {

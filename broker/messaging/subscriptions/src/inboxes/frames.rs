@@ -159,8 +159,9 @@ impl Queue {
     pub(super) fn notify(&mut self, action: DispatcherAction<Queued>) {
         match action {
             DispatcherAction::Deliver(mut delivery) => {
-                let message = self.consumers.message(&self.dispatcher, &mut delivery, false);
-                self.consumers.deliver(&mut self.dispatcher, delivery.consumer, message, None);
+                for message in self.consumers.messages(&self.dispatcher, &mut delivery, false) {
+                    self.consumers.deliver(&mut self.dispatcher, delivery.consumer, message, None);
+                }
             }
             DispatcherAction::Revoke { consumer, attempt, seeks, runs } => {
                 self.consumers.revoke(consumer, attempt, seeks, runs);

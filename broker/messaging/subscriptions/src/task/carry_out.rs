@@ -5,15 +5,14 @@ use std::time::Duration;
 use geminga_base::errors::Refusal;
 use geminga_core::spans;
 use geminga_dispatcher::{
-    BatchDelivery, DispatchCounts, DispatchKind, DispatcherAction, HeldBy, RecordedChange,
-    SplitBlocker,
+    BatchDelivery, DispatchBatch, DispatchCounts, DispatchKind, DispatcherAction, HeldBy,
+    RecordedChange, SplitBlocker,
 };
 use geminga_ownership::dispatchers::CommandReply;
 use geminga_proto::{
     reason::Reason,
-    v1::{Assigned, Settled, Taken, consume_reply::Reply},
+    v1::{Assigned, Delivery, Settled, Taken, consume_reply::Reply},
 };
-use geminga_runtime::budget::ByteBudget;
 use tokio::time::Instant;
 
 use super::{DispatcherTask, Done, ReadRequest, explain::held_by, feeds::ready, queued::Queued};
@@ -115,38 +114,30 @@ impl DispatcherTask {
 
     fn deliver(&mut self, mut delivery: BatchDelivery<Queued>) {
         let consumer = delivery.consumer;
-        if delivery.jobs.is_some() {
-            let bytes_max = self.shared.core.config.limits.read_ahead_bytes_max;
-            let own = self.inflated.get_or_insert_with(|| ByteBudget::new(bytes_max));
-            let part =
-                delivery.batch.cut_inflated(&delivery.runs, own, &self.shared.core.dispatch_bytes);
-            if let Some(part) = part {
-                delivery.batch = part;
-            }
-        }
-        let stored = &delivery.batch.stored;
-        let header = &stored.header;
-        let bytes = stored.payload.len();
+        let bytes = delivery.batch.bytes();
         let was_delivered = self.segment.note_delivery(self.id, &delivery.runs);
-        self.throttle.take(delivery.messages, bytes as u64);
+        self.throttle.take(delivery.messages, bytes);
         self.dispatcher.on_rate_wait(self.throttle.wait_ms());
         self.shared.core.metrics.dispatch_messages.inc_by(delivery.messages);
-        self.shared.core.metrics.dispatch_bytes.inc_by(bytes as u64);
-        self.traffic.count(delivery.messages, bytes as u64, self.now_ms);
-        let span = spans::deliver(&header.traceparent, &self.segment, header.count);
+        self.shared.core.metrics.dispatch_bytes.inc_by(bytes);
+        self.traffic.count(delivery.messages, bytes, self.now_ms);
+        let traceparent = &delivery.batch.stored.header.traceparent;
+        let span = spans::deliver(traceparent, &self.segment, delivery.messages as u32);
         let isolation_ms = self.dispatcher.consumers().isolation_ms(&delivery);
-        let mut message = self.members.message(&self.dispatcher, &mut delivery, was_delivered);
-        (message.suspect, message.isolation_ms) =
-            (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
-        if let Some(jobs) = delivery.jobs {
+        let messages = self.members.messages(&self.dispatcher, &mut delivery, was_delivered);
+        let mut jobs = delivery.jobs.map(|jobs| *jobs).unwrap_or_default();
+        for mut message in messages {
+            (message.suspect, message.isolation_ms) =
+                (isolation_ms.is_some(), isolation_ms.unwrap_or(0));
             message.lot = jobs.reduced_prefetch;
-            message.follows = jobs.follows;
-        }
-        message.expires_in_ms = delivery.expires_in_ms;
-        if let Some(pull) = self.pulls.get_mut(&consumer) {
-            pull.push(message);
-        } else {
-            self.members.deliver(&mut self.dispatcher, consumer, message, delivery.batch.held);
+            message.follows = take_for(&message, &mut jobs.follows);
+            message.expires_in_ms = take_for(&message, &mut delivery.expires_in_ms);
+            if let Some(pull) = self.pulls.get_mut(&consumer) {
+                pull.push(message);
+            } else {
+                let held = delivery.batch.held.clone();
+                self.members.deliver(&mut self.dispatcher, consumer, message, held);
+            }
         }
         drop(span);
     }
@@ -243,4 +234,14 @@ impl DispatcherTask {
             seen.consumer = active.map(str::to_owned);
         }
     }
+}
+
+/// Takes the next message's elements from a list that has one for each offset of a delivery, or none.
+fn take_for(message: &Delivery, list: &mut Vec<u64>) -> Vec<u64> {
+    if list.is_empty() {
+        return Vec::new();
+    }
+    let count: u64 = message.deliver.iter().map(|range| range.last + 1 - range.first).sum();
+    let count = count as usize;
+    if count < list.len() { list.drain(..count).collect() } else { std::mem::take(list) }
 }

@@ -7,6 +7,7 @@
 //! - `feeds`: the frames of consumers that take jobs for workers;
 //! - `modes`: consumers that take whole batches, or read the compacted view;
 //! - `queue`: the subscription's rules, and the requests of queues; `queued`: a batch with the results of the filter;
+//!   `inflated`: a compressed one that is cut;
 //! - `carry_out`: the dispatcher's actions; `reads`: batches into memory, within the broker's budget; `again`: pauses after failures;
 //! - `copies`: dead letters and scheduled messages on their way to other topics;
 //! - `explain`: why messages are not delivered; `unblock`: an operator's action on one;
@@ -30,6 +31,7 @@ mod external;
 mod feeds;
 mod frames;
 mod inbox;
+mod inflated;
 mod isolation;
 mod lives;
 mod members;
@@ -156,7 +158,7 @@ pub(super) struct DispatcherTask {
     /// It delivers the messages of open and of aborted transactions (`isolation`).
     reads_uncommitted: bool,
     marks: Marks,
-    /// Limits the batches that are kept inflated for feeds.
+    /// Limits the batches that are kept inflated to be cut.
     inflated: Option<ByteBudget>,
     dispatcher: Dispatcher<Queued>,
     mode: Mode,

@@ -5,19 +5,26 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use geminga_base::errors::Refusal;
 use geminga_catalog::queue_settings::parse_filter;
-use geminga_dispatcher::{ChunkPosition, DispatchBatch};
+use geminga_connections::limits::is_large;
+use geminga_dispatcher::{ChunkPosition, CutTerms, DispatchBatch};
 use geminga_proto::{
     ids::{Offset, SubscriptionId},
     index::Schedule,
-    records::{Index, Records},
+    records::Index,
     txn::TxnId,
-    v1::{Codec, PayloadFormat, QueueSettings},
+    v1::{Codec, Delivery, PayloadFormat, QueueSettings},
 };
 use geminga_records::{StoredBatch, filter::Filter};
 use geminga_runtime::budget::{ByteBudget, Permit};
 
-use super::withheld::{Withheld, Withholding};
-use crate::{conversion::decoded_bytes_at_most, read_budget, reader::part_of};
+use super::{
+    inflated::{Inflated, inflate},
+    withheld::{Withheld, Withholding},
+};
+use crate::{
+    conversion::decoded_bytes_at_most,
+    parts::{Cutter, is_worth_cutting},
+};
 
 /// A smaller batch is copied if it is kept for long, because its payload is a slice of an answer of up to 4 MiB.
 const COPIED_BELOW_BYTES: usize = 1 << 20;
@@ -32,8 +39,9 @@ pub(crate) struct Queued {
     pub(crate) stored: Arc<StoredBatch>,
     pub(crate) held: Option<Arc<Permit>>,
     index: Option<Arc<OnceLock<Index>>>,
-    /// Of a compressed batch: its inflated form once a feed has taken a part, with its share of the dispatcher's limit.
-    plain: Option<Arc<OnceLock<(Queued, Permit)>>>,
+    inflated: Option<Arc<Inflated>>,
+    /// Only in the result of a cut: the deliveries that are sent in place of the whole batch.
+    pub(crate) parts: Vec<Delivery>,
     marked: Option<Arc<Marked>>,
     withheld: Option<Arc<Withheld>>,
     delays: bool,
@@ -55,22 +63,38 @@ impl Queued {
         Self { withheld: rules.of(&self.stored, self.delays).map(Arc::new), ..self }
     }
 
-    /// As [`DispatchBatch::cut`], for a compressed batch. It is inflated once, within the dispatcher's `own` budget and the broker's. None: the
-    /// whole batch is delivered.
-    pub(super) fn cut_inflated(
-        &self,
-        runs: &[(u64, u64)],
-        own: &ByteBudget,
-        shared: &ByteBudget,
-    ) -> Option<Self> {
-        let slot = self.plain.as_ref().filter(|_| is_minor_part(&self.stored, runs))?;
-        if slot.get().is_none() && !read_budget::is_scarce(shared) {
-            let bytes = u64::from(self.stored.header.uncompressed_size);
-            let (share, held) = (own.try_acquire(bytes)?, shared.try_acquire(bytes)?);
-            let (stored, held) = (Arc::new(inflate(&self.stored)?), Some(Arc::new(held)));
-            slot.get_or_init(|| (Self { stored, held, plain: None, ..self.clone() }, share));
+    /// A compressed batch is then inflated once for all of its cuts, within the dispatcher's `own` budget and the broker's.
+    pub(super) fn inflating_within(mut self, own: &ByteBudget, shared: &ByteBudget) -> Self {
+        if is_packed(&self.stored) && self.count() > 1 {
+            self.inflated = Some(Arc::new(Inflated::new(own, shared)));
         }
-        Some(slot.get()?.0.cut(runs))
+        self
+    }
+
+    /// None: the whole batch is delivered.
+    fn cut_parts(&self, runs: &[(u64, u64)], terms: CutTerms) -> Option<Vec<Delivery>> {
+        if !is_worth_cutting(&self.stored, runs) {
+            return None;
+        }
+        let (plain, no_index) = (self.plain()?, Index::default());
+        let index = self.index.as_ref().map(|index| index.get_or_init(|| Index::of(&plain)));
+        Cutter { stored: &self.stored, plain: &plain, index: index.unwrap_or(&no_index) }
+            .parts(runs, terms)
+    }
+
+    /// The uncompressed payload. Without the memory to keep it, a small batch is inflated for each cut. So is one with a filter, since
+    /// its rest is of no use to any consumer.
+    fn plain(&self) -> Option<Bytes> {
+        if !is_packed(&self.stored) {
+            return Some(self.stored.payload.clone());
+        }
+        let kept = self.inflated.as_ref().and_then(|inflated| inflated.payload(&self.stored));
+        let is_small = !is_large(self.stored.header.uncompressed_size.into());
+        if kept.is_none() && (is_small || self.has_unwanted()) {
+            inflate(&self.stored)
+        } else {
+            kept
+        }
     }
 
     fn withholds(&self, first: u64, end: u64) -> bool {
@@ -97,7 +121,10 @@ impl DispatchBatch for Queued {
     }
 
     fn bytes(&self) -> u64 {
-        self.stored.payload.len() as u64
+        if self.parts.is_empty() {
+            return self.stored.payload.len() as u64;
+        }
+        self.parts.iter().map(|part| part.payload.len() as u64).sum()
     }
 
     fn key_hash(&self, at: u32) -> u32 {
@@ -191,19 +218,8 @@ impl DispatchBatch for Queued {
         })
     }
 
-    fn feed_bytes(&self, runs: &[(u64, u64)]) -> u64 {
-        let Some(slot) = self.plain.as_ref().filter(|_| is_minor_part(&self.stored, runs)) else {
-            return self.bytes();
-        };
-        let messages: u64 = runs.iter().map(|run| run.1 - run.0).sum();
-        let share =
-            u64::from(self.stored.header.uncompressed_size) * messages / u64::from(self.count());
-        // Without the budget to inflate it, the batch goes whole.
-        if slot.get().is_some() { share } else { share.max(self.bytes()) }
-    }
-
     fn can_be_cut(&self) -> bool {
-        self.plain.is_none()
+        !is_packed(&self.stored)
     }
 
     fn detached(&self) -> Self {
@@ -215,27 +231,8 @@ impl DispatchBatch for Queued {
         Self { stored: Arc::new(stored), ..self.clone() }
     }
 
-    fn cut(&self, runs: &[(u64, u64)]) -> Self {
-        let part = part_of(&self.stored, runs, self.index.as_deref());
-        // With a filter, the rest of the batch is of no use to any consumer.
-        let inflated = || self.has_unwanted().then(|| inflated_part(&self.stored, runs))?;
-        let Some(part) = part.or_else(inflated) else {
-            return self.clone();
-        };
-        let (stored, held) = (Arc::new(part), self.held.clone());
-        Self {
-            stored,
-            held,
-            index: None,
-            plain: None,
-            marked: None,
-            withheld: None,
-            delays: false,
-            ttls: false,
-            for_others: false,
-            open_txn: None,
-            chunk: None,
-        }
+    fn cut(&self, runs: &[(u64, u64)], terms: CutTerms) -> Self {
+        Self { parts: self.cut_parts(runs, terms).unwrap_or_default(), ..self.clone() }
     }
 }
 
@@ -252,10 +249,10 @@ pub(crate) fn queued(
     let ttls = index.is_some_and(|index| !index.ttl_ms.is_empty());
     let for_others = !stored.is_for(Some(reader));
     let index = (stored.header.count > INDEXED_ABOVE).then(Arc::default);
-    let plain = is_packed(&stored).then(Arc::default);
     Queued {
         stored,
-        plain,
+        inflated: None,
+        parts: Vec::new(),
         held: held.map(Arc::new),
         index,
         marked: None,
@@ -337,31 +334,6 @@ fn is_packed(stored: &StoredBatch) -> bool {
     stored.header.codec() != Codec::Unspecified && stored.header.format() == PayloadFormat::Native
 }
 
-fn is_minor_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> bool {
-    runs.iter().map(|run| run.1 - run.0).sum::<u64>() * 2 <= u64::from(stored.header.count)
-}
-
-fn inflate(stored: &StoredBatch) -> Option<StoredBatch> {
-    let (header, payload) = (&stored.header, stored.payload.clone());
-    let records = Records::open(header.codec(), header.uncompressed_size, header.count, payload);
-    let mut plain = stored.clone();
-    plain.payload = records.ok()?.into_payload();
-    plain.header.set_codec(Codec::Unspecified);
-    Some(plain)
-}
-
-/// As [`part_of`], for a compressed batch. None if the part would be no smaller.
-fn inflated_part(stored: &StoredBatch, runs: &[(u64, u64)]) -> Option<StoredBatch> {
-    if !is_packed(stored) || !is_minor_part(stored, runs) {
-        return None;
-    }
-    let plain = inflate(stored)?;
-    let part =
-        part_of(&plain, runs, None).filter(|part| part.payload.len() < stored.payload.len())?;
-    // A slice would keep the whole inflated batch in memory, outside the budget.
-    Some(StoredBatch { payload: Bytes::copy_from_slice(&part.payload), ..part })
-}
-
 #[cfg(test)]
 mod tests {
     use geminga_managed_ledger::Recalls;
@@ -374,6 +346,8 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
+
+    const PLENTY: CutTerms = CutTerms { credit_bytes: u64::MAX };
 
     fn batch(codec: Codec) -> Queued {
         let record = |n: u8| Record { value: Some(vec![n; 200].into()), ..Record::default() };
@@ -396,20 +370,20 @@ mod tests {
         let read = batch(Codec::Unspecified);
         let is_indexed = || read.index.as_ref().is_some_and(|index| index.get().is_some());
         assert!(!is_indexed(), "a batch that is delivered whole needs none");
-        assert_eq!(read.detached().cut(&[(1_090, 1_091)]).count(), 1);
+        assert_eq!(read.detached().cut(&[(1_090, 1_091)], PLENTY).parts[0].count, 1);
         assert!(is_indexed());
     }
 
     #[test]
     fn a_delivery_of_a_few_messages_carries_little_more_than_them() {
         let whole = batch(Codec::Unspecified);
-        let cut = whole.cut(&[(1_010, 1_012), (1_020, 1_021)]);
-        assert_eq!((cut.base(), cut.count(), cut.end()), (1_010, 11, 1_021));
+        let cut = whole.cut(&[(1_010, 1_012), (1_020, 1_021)], PLENTY);
+        let [part] = &cut.parts[..] else { panic!("one part: {cut:?}") };
+        assert_eq!((part.base_offset, part.count), (1_010, 11));
         assert!(cut.bytes() < 3 * 210 + 8 * 2, "{}", cut.bytes());
-        let header = &cut.stored.header;
-        let payload = cut.stored.payload.clone();
+        let payload = part.payload.clone();
         let mut records =
-            records::Records::open(Codec::Unspecified, header.uncompressed_size, 11, payload)
+            records::Records::open(Codec::Unspecified, part.uncompressed_size, 11, payload)
                 .expect("whole");
         let mut values = Vec::new();
         while let Some(record) = records.read().expect("whole") {
@@ -450,22 +424,46 @@ mod tests {
         let read = Marks::of(&queue).expect("valid").apply(read);
         assert_eq!((0..100).filter(|at| read.is_wanted(*at)).collect::<Vec<_>>(), [7]);
         assert_eq!(read.message_bytes(7), 4 * 57);
+        let cut = read.cut(&[(1_007, 1_008)], PLENTY);
+        assert_eq!((cut.parts[0].base_offset, cut.parts[0].count), (1_007, 1));
+        assert_eq!(cut.parts[0].payload, RecordBatch { records: vec![record(7)] }.encode_to_vec());
+    }
+
+    /// 100 values of this size.
+    fn compressed(value_bytes: usize) -> Queued {
+        let value =
+            |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().repeat(value_bytes / 8);
+        let record = |n: u64| Record { value: Some(value(n).into()), ..Record::default() };
+        let plain = RecordBatch { records: (0..100).map(record).collect() }.encode_to_vec();
+        let mut stored = StoredBatch::clone(&batch(Codec::Zstd).stored);
+        stored.header.uncompressed_size = plain.len() as u32;
+        stored.payload = zstd::encode_all(&plain[..], 1).expect("in memory").into();
+        queued(Arc::new(stored), SubscriptionId(1), Offset(1_100), None)
+    }
+
+    #[test]
+    fn a_compressed_batch_is_inflated_once_for_all_cuts_and_no_part_keeps_that_memory() {
         let (own, shared) = (ByteBudget::new(1 << 20), ByteBudget::new(1 << 30));
-        for n in [3, 90] {
-            let offset = 1_000 + u64::from(n);
-            let job = read.cut_inflated(&[(offset, offset + 1)], &own, &shared).expect("a part");
-            let share = read.stored.header.uncompressed_size / read.count();
-            assert_eq!(read.feed_bytes(&[(offset, offset + 1)]), u64::from(share));
-            assert_eq!(read.feed_bytes(&[(read.base(), read.end())]), read.bytes());
-            assert_eq!(
-                job.stored.payload,
-                RecordBatch { records: vec![record(n)] }.encode_to_vec()
-            );
-            assert_eq!(shared.in_use(), plain.len() as u64, "for feeds it is inflated once");
+        let read = compressed(2_000).inflating_within(&own, &shared);
+        assert_eq!(shared.in_use(), 0, "a batch that is delivered whole needs none");
+        let mut parts = Vec::new();
+        for offset in [1_003, 1_090] {
+            parts.extend(read.detached().cut(&[(offset, offset + 1)], PLENTY).parts);
+            assert_eq!(shared.in_use(), u64::from(read.stored.header.uncompressed_size));
         }
-        let cut = read.cut(&[(1_007, 1_008)]);
-        assert_eq!((cut.base(), cut.count()), (1_007, 1));
-        assert_eq!(cut.stored.payload, RecordBatch { records: vec![record(7)] }.encode_to_vec());
+        drop(read);
+        assert_eq!((parts.len(), own.in_use(), shared.in_use()), (2, 0, 0));
+    }
+
+    #[test]
+    fn without_memory_only_a_small_compressed_batch_is_cut() {
+        let (own, shared) = (ByteBudget::new(1 << 20), ByteBudget::new(1 << 30));
+        let _all = own.try_acquire(own.total()).expect("free");
+        for (value_bytes, parts) in [(200, 1), (2_000, 0)] {
+            let read = compressed(value_bytes).inflating_within(&own, &shared);
+            assert_eq!(read.cut(&[(1_003, 1_004)], PLENTY).parts.len(), parts);
+            assert_eq!(shared.in_use(), 0);
+        }
     }
 
     #[test]
@@ -490,10 +488,10 @@ mod tests {
     }
 
     #[test]
-    fn most_of_a_batch_and_a_compressed_one_go_as_they_are() {
-        let whole = batch(Codec::Unspecified);
-        assert!(Arc::ptr_eq(&whole.cut(&[(1_000, 1_060)]).stored, &whole.stored));
-        let packed = batch(Codec::Zstd);
-        assert!(Arc::ptr_eq(&packed.cut(&[(1_000, 1_001)]).stored, &packed.stored));
+    fn most_of_a_batch_and_a_damaged_one_go_as_they_are() {
+        for (whole, end) in [(batch(Codec::Unspecified), 1_060), (batch(Codec::Zstd), 1_001)] {
+            let cut = whole.cut(&[(1_000, end)], PLENTY);
+            assert_eq!((cut.parts.len(), cut.bytes()), (0, whole.bytes()));
+        }
     }
 }

@@ -111,6 +111,8 @@ impl DispatcherTask {
     pub(super) fn read(&mut self, request: ReadRequest) {
         let ReadRequest { of, generation, from, bytes_max, messages_max } = request;
         let yields = self.dispatcher.reads_mut().take_break();
+        let inflated_max = self.shared.core.config.limits.read_ahead_bytes_max;
+        let inflated = self.inflated.get_or_insert_with(|| ByteBudget::new(inflated_max)).clone();
         let (ledger, budget, id) =
             (self.segment.ledger(), &self.shared.core.dispatch_bytes, self.id);
         self.due_start = self.due_start.and_then(|_| ledger.due_start(id));
@@ -148,7 +150,8 @@ impl DispatcherTask {
                     return None;
                 }
                 let held = budget.try_acquire(stored.payload.len() as u64)?;
-                let batch = queued(stored, id, stable, Some(held));
+                let batch =
+                    queued(stored, id, stable, Some(held)).inflating_within(&inflated, budget);
                 Some(marks.apply(batch.withholding(waits.then_some(rules))))
             });
             let mut batches = counted.peekable();
@@ -223,7 +226,7 @@ impl DispatcherTask {
                 let chunk = chunks.get(&stored.base_offset).copied();
                 let part = held.as_mut().map(|held| split(held, &stored, budget));
                 let batch = queued(Arc::new(stored), id, stable, part).stored_as(chunk);
-                batch.withholding(waits.then_some(rules))
+                batch.inflating_within(&inflated, budget).withholding(waits.then_some(rules))
             };
             let result = read.map(|batches| {
                 let all: Vec<Queued> =

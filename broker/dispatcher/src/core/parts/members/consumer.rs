@@ -7,7 +7,7 @@ use super::{
     window::PrefetchWindow,
 };
 use crate::{
-    ConsumerSnapshot, DispatchKind, RangeSet,
+    ConsumerSnapshot, CutTerms, DispatchKind, RangeSet,
     core::parts::{Feed, OfferRank},
 };
 
@@ -223,6 +223,10 @@ impl Consumer {
 
     pub(crate) fn credit_bytes(&self) -> u64 {
         self.granted_bytes.saturating_sub(self.used_bytes)
+    }
+
+    pub(crate) fn cut_terms(&self) -> CutTerms {
+        CutTerms { credit_bytes: self.credit_bytes() }
     }
 
     /// The number of messages that it could take now, if it may hold `held_max`.
