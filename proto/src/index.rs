@@ -33,12 +33,40 @@ impl Schedule {
 }
 
 impl Delivery {
+    /// The number of records in the payload.
+    #[inline]
+    #[must_use]
+    pub fn record_count(&self) -> u32 {
+        if !self.sparse {
+            return self.count;
+        }
+        u32::try_from(self.delivered_below(u64::MAX)).unwrap_or(u32::MAX)
+    }
+
+    /// The number of the record that has the delivered message at this offset, from 0.
+    #[inline]
+    #[must_use]
+    pub fn place_of(&self, offset: u64) -> usize {
+        let place = if self.sparse {
+            self.delivered_below(offset)
+        } else {
+            offset.wrapping_sub(self.base_offset)
+        };
+        usize::try_from(place).unwrap_or(usize::MAX)
+    }
+
+    fn delivered_below(&self, offset: u64) -> u64 {
+        self.deliver
+            .iter()
+            .map(|range| range.last.saturating_add(1).min(offset).saturating_sub(range.first))
+            .fold(0, u64::saturating_add)
+    }
+
     /// The schedule that the message at this offset was published with.
     #[inline]
     #[must_use]
     pub fn schedule(&self, offset: u64) -> Schedule {
-        let place = usize::try_from(offset.wrapping_sub(self.base_offset)).unwrap_or(usize::MAX);
-        Schedule::at(place, &self.deliver_at_ms, &self.priority, &self.ttl_ms)
+        Schedule::at(self.place_of(offset), &self.deliver_at_ms, &self.priority, &self.ttl_ms)
     }
 
     /// The memory that delays, priorities and TTLs take, in bytes.

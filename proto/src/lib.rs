@@ -8,6 +8,7 @@
 //! - [`txn`] has the id of a transaction, and its outcome.
 //! - [`inbox`] has the address of an inbox, and the headers of a request.
 //! - [`index`] reads and selects the delays, priorities and TTLs in a batch's record index.
+//! - [`repeats`] leaves out, and restores, the fields that the deliveries of a stream share.
 //! - [`offset_set`] keeps millions of runs of offsets in a few bytes each.
 //! - [`due_index`] has the distant delayed messages of a segment, for its log and its dispatchers.
 //! - [`key_hash`] has the hashes that place keys on segments, with test vectors for every SDK.
@@ -28,6 +29,7 @@ pub mod policies;
 pub mod reason;
 pub mod records;
 mod released_levels;
+pub mod repeats;
 pub mod tail;
 pub mod txn;
 

@@ -154,10 +154,10 @@ pub fn cut(payload: &Bytes, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
 /// # Errors
 /// As [`cut`].
 pub fn cut_indexed(payload: &Bytes, index: &Index, runs: &[Range<u32>]) -> Result<Bytes, Damaged> {
-    cut_runs(payload, index, runs.iter().cloned())
+    cut_runs(payload, index, runs.iter().cloned(), false)
 }
 
-/// As [`cut_indexed`]. One run costs no allocation either.
+/// As [`cut_indexed`]. If the cut `is_sparse`, it has nothing between the runs. One run costs no allocation either.
 ///
 /// # Errors
 /// As [`cut`].
@@ -165,13 +165,14 @@ pub fn cut_runs(
     payload: &Bytes,
     index: &Index,
     runs: impl ExactSizeIterator<Item = Range<u32>>,
+    is_sparse: bool,
 ) -> Result<Bytes, Damaged> {
     let count = runs.len();
     // For each run, the empty records before it and its bytes.
     let mut found = Vec::with_capacity(if count > 1 { count } else { 0 });
     let (mut known, mut size) = ((0_u32, 0_usize), 0_usize);
     for run in runs {
-        let gap = if found.is_empty() { 0 } else { run.start.saturating_sub(known.0) };
+        let gap = if is_sparse || found.is_empty() { 0 } else { run.start.saturating_sub(known.0) };
         let begins = index.find(payload, known, run.start)?;
         known = (run.end, index.find(payload, (run.start, begins), run.end)?);
         if count == 1 {

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use geminga_proto::{
     admin::v1::SplitSegmentRequest,
     reason::Reason,
+    repeats::Repeats,
     v1::{
         Accept, Delivery, ExplainRequest, Flow, HeldJobs, Leave, Message, OffsetRange, OpenWork,
         Release, RetryPolicy, SegmentSettle, SendRequest, Settle, SettleOutcomes,
@@ -24,6 +25,7 @@ use crate::{
     access,
     harness::{Client, Cluster, Pair, TIMEOUT, eventually, fact, refused},
     newer::kill_and_hold_level,
+    types::sizes,
 };
 
 const TOPIC: &str = "public/default/jobs";
@@ -194,6 +196,30 @@ async fn one_stream_gets_the_jobs_of_both_brokers_and_of_a_new_segment() {
     worker.send(Frame::Leave(Leave {})).await;
     assert_eq!(worker.reply().await.expect("a clean end"), None);
     assert_eq!(pair.cluster.metric("geminga_broker_jobs_started"), 17);
+}
+
+#[tokio::test]
+async fn a_delayed_job_costs_at_most_150_bytes_with_short_deliveries() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    let open = OpenWork { decodes_batches: true, short_deliveries: true, ..shared(1) };
+    let mut worker = Worker::open(&client, open).await.expect("opened");
+    sizes::publish(&client, TOPIC, sizes::reminders()).await;
+    let (mut repeats, mut got, mut bytes) = (Repeats::default(), 0_u64, 0_usize);
+    while got < sizes::CREDIT {
+        worker.send(Frame::Flow(free(sizes::CREDIT as u32))).await;
+        let reply = timeout_at(Instant::now() + TIMEOUT, worker.replies.message()).await;
+        let reply = reply.expect("in time").expect("no refusal").expect("open");
+        bytes += sizes::PREFIX_BYTES + prost::Message::encoded_len(&reply);
+        let Some(Reply::Jobs(jobs)) = reply.reply else { continue };
+        for mut delivery in jobs.runs.into_iter().filter_map(|run| run.delivery) {
+            repeats.restore(&mut delivery);
+            assert_eq!((delivery.handle.len(), delivery.producer_name.len()), (44, 40));
+            assert!(!delivery.sparse);
+            got += delivery.deliver.iter().map(|range| range.last + 1 - range.first).sum::<u64>();
+        }
+    }
+    assert!(bytes as u64 <= 150 * got, "{bytes} bytes for {got} jobs");
 }
 
 #[tokio::test]

@@ -80,7 +80,8 @@ pub use explain::{
 pub use parts::{
     ParentQuestion, SplitBlocker, TIMER_BYTES, TimerPosition,
     members::policy::{
-        ActiveTakeover, ConsumerPolicy, LeaseExpiry, ReleasedCredit, RetryBackoff, StartReports,
+        ActiveTakeover, ConsumerPolicy, DeliveryForm, LeaseExpiry, ReleasedCredit, RetryBackoff,
+        StartReports,
     },
 };
 pub use reads::ReadEvents;

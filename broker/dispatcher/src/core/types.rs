@@ -3,7 +3,7 @@
 use geminga_proto::{dead_letter, offset_set::OffsetSet, txn::TxnId};
 
 use super::attempts::OUT_OF_ATTEMPTS;
-use crate::KeyRange;
+use crate::{DeliveryForm, KeyRange};
 
 /// A stored batch in memory.
 pub trait DispatchBatch: Clone {
@@ -93,6 +93,7 @@ pub trait DispatchBatch: Clone {
 pub struct CutTerms {
     /// Its credit before the delivery.
     pub credit_bytes: u64,
+    pub form: DeliveryForm,
 }
 
 /// A part of a message that was too large for one batch.

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use geminga_base::{config::BrokerLimits, errors::Refusal};
 use geminga_connections::listener::StreamOutbox;
 use geminga_dispatcher::{
-    ActiveTakeover, AttachRefused, BatchDelivery, ClaimedMessages, ConsumerPolicy, Dispatcher,
-    FeedOpen, GrantedClaims, PresentedHandle, ReleasedCredit, RetryBackoff, StartReports,
+    ActiveTakeover, AttachRefused, BatchDelivery, ClaimedMessages, ConsumerPolicy, DeliveryForm,
+    Dispatcher, FeedOpen, GrantedClaims, PresentedHandle, ReleasedCredit, RetryBackoff,
+    StartReports,
 };
 use geminga_ownership::{
     dispatchers,
@@ -15,6 +16,7 @@ use geminga_ownership::{
 };
 use geminga_proto::{
     ids::{Epoch, SubscriptionId},
+    repeats::Repeats,
     v1,
     v1::{Claim, ConsumeOpened, ConsumeReply, OffsetRange, consume_reply::Reply},
 };
@@ -59,6 +61,8 @@ struct Consumer<S> {
     as_queue: bool,
     /// The encoded handles, by seeks and attempt. They save computing signatures.
     handles: BTreeMap<(u8, u32), Bytes>,
+    /// Set if it takes short deliveries.
+    repeats: Option<Repeats>,
 }
 
 impl<S: ConsumerStream> Consumers<S> {
@@ -192,7 +196,8 @@ impl<S: ConsumerStream> Consumers<S> {
 
     pub(super) fn insert(&mut self, id: u64, spec: &ConsumerSpec, stream: S) {
         let (is_stopped, as_queue) = (spec.stopped, spec.as_queue);
-        self.by_id.insert(id, Consumer { stream, is_stopped, as_queue, handles: BTreeMap::new() });
+        let (handles, repeats) = (BTreeMap::new(), spec.short_deliveries.then(Repeats::default));
+        self.by_id.insert(id, Consumer { stream, is_stopped, as_queue, handles, repeats });
     }
 
     /// The encoded handle for what a consumer or a pull gets under an attempt.
@@ -266,13 +271,17 @@ impl<S: ConsumerStream> Consumers<S> {
 
     /// `held` is released when the consumer's connection takes the message.
     pub(super) fn deliver(
-        &self,
+        &mut self,
         dispatcher: &mut Dispatcher<Queued>,
         id: u64,
-        message: v1::Delivery,
+        mut message: v1::Delivery,
         held: Option<Arc<Permit>>,
     ) {
-        let Some(outbox) = self.get(&id).map(S::outbox) else { return };
+        let Some(Consumer { stream, repeats, .. }) = self.by_id.get_mut(&id) else { return };
+        if let Some(repeats) = repeats {
+            repeats.leave_out(&mut message);
+        }
+        let outbox = stream.outbox();
         let jobs_bytes = 8 * (message.follows.len() + message.expires_in_ms.len());
         let bytes = message.payload.len() + message.schedule_bytes() + jobs_bytes;
         outbox.push_holding(ConsumeReply { reply: Some(Reply::Delivery(message)) }, bytes, held);
@@ -287,8 +296,13 @@ impl<S: ConsumerStream> Consumers<S> {
     }
 
     /// Takes back deliveries that the consumer's connection never took: nobody saw them, so no attempt has failed.
-    pub(super) fn take_back_unsent(&self, dispatcher: &mut Dispatcher<Queued>, id: u64) {
-        let Some(outbox) = self.get(&id).map(S::outbox) else { return };
+    pub(super) fn take_back_unsent(&mut self, dispatcher: &mut Dispatcher<Queued>, id: u64) {
+        let Some(Consumer { stream, repeats, .. }) = self.by_id.get_mut(&id) else { return };
+        // No later delivery may refer to one of these.
+        if let Some(repeats) = repeats {
+            *repeats = Repeats::default();
+        }
+        let outbox = stream.outbox();
         for unsent in outbox.take_back(|reply| matches!(reply.reply, Some(Reply::Delivery(_)))) {
             if let Some(Reply::Delivery(delivery)) = unsent.reply {
                 dispatcher.take_back(id, delivery.attempt, &runs(&delivery.deliver));
@@ -422,6 +436,7 @@ fn policy_of(spec: &ConsumerSpec) -> ConsumerPolicy {
             AckStyle::ByHandle { .. } if !spec.as_queue => RetryBackoff::StoredOrDefault,
             _ => RetryBackoff::Stored,
         },
+        form: if spec.short_deliveries { DeliveryForm::Sparse } else { DeliveryForm::Dense },
         as_queue: spec.as_queue,
     }
 }

@@ -1,10 +1,11 @@
 //! Cuts a delivery down to its messages, so that it costs what it delivers. Pure.
 //!
 //! A part goes from its first message to its last. Each message between them that is not delivered is an empty record without a
-//! schedule, so a part ends where such a gap would cost more than the next part's header.
+//! schedule, so a part ends where such a gap would cost more than the next part's header. A sparse part has nothing for
+//! those messages, so it needs no such end.
 
 use bytes::Bytes;
-use geminga_dispatcher::CutTerms;
+use geminga_dispatcher::{CutTerms, DeliveryForm};
 use geminga_ownership::dispatchers::offset_ranges;
 use geminga_proto::{
     index::NO_TTL,
@@ -56,7 +57,7 @@ pub(crate) fn single_part(stored: &StoredBatch, run: Run) -> Option<Delivery> {
     if stored.header.codec() != Codec::Unspecified || !is_worth_cutting(stored, &[run]) {
         return None;
     }
-    Cutter { stored, plain: &stored.payload, index: &Index::default() }.part(&[run])
+    Cutter { stored, plain: &stored.payload, index: &Index::default() }.part(&[run], false)
 }
 
 /// A batch that [is worth cutting](is_worth_cutting).
@@ -71,15 +72,16 @@ impl Cutter<'_> {
     /// The deliveries of these ascending runs, without handle and attempt. None if the whole batch is smaller, or if it is damaged:
     /// the consumer's decoder will say so.
     pub(crate) fn parts(&self, runs: &[Run], terms: CutTerms) -> Option<Vec<Delivery>> {
-        let gap_max = self.gap_max();
+        let is_sparse = terms.form == DeliveryForm::Sparse;
+        let gap_max = if is_sparse { u64::MAX } else { self.gap_max() };
         let is_near = |before: &Run, next: &Run| next.0.saturating_sub(before.1) <= gap_max;
         let mut parts = Vec::with_capacity(runs.chunk_by(is_near).count());
         let (mut rest, mut sent, mut bytes) = (runs, 0_u64, 0_usize);
         while let Some(mut taken) = rest.chunk_by(is_near).next() {
-            let mut part = self.part(taken)?;
+            let mut part = self.part(taken, is_sparse)?;
             // A client refuses a delivery that comes after its credit is used up.
             if taken.len() < rest.len() && sent + part.payload.len() as u64 >= terms.credit_bytes {
-                (taken, part) = (rest, self.part(rest)?);
+                (taken, part) = (rest, self.part(rest, is_sparse)?);
             }
             sent += part.payload.len() as u64;
             bytes += HEADER_BYTES + part.payload.len() + part.schedule_bytes();
@@ -102,11 +104,11 @@ impl Cutter<'_> {
         messages.map_or(u64::MAX, |messages| messages as u64)
     }
 
-    fn part(&self, runs: &[Run]) -> Option<Delivery> {
+    fn part(&self, runs: &[Run], is_sparse: bool) -> Option<Delivery> {
         let (header, base) = (&self.stored.header, self.stored.base_offset.0);
         let (first, end) = (runs.first()?.0, runs.last()?.1);
         let numbers = runs.iter().map(|run| (run.0 - base) as u32..(run.1 - base) as u32);
-        let plain = records::cut_runs(self.plain, self.index, numbers).ok()?;
+        let plain = records::cut_runs(self.plain, self.index, numbers, is_sparse).ok()?;
         let uncompressed_size = plain.len() as u32;
         let (codec, payload) = packed(header.codec(), plain);
         let mut part = Delivery {
@@ -115,6 +117,7 @@ impl Cutter<'_> {
             codec: codec.into(),
             uncompressed_size,
             payload,
+            sparse: is_sparse && runs.len() > 1,
             ..header_of(self.stored, offset_ranges(runs.iter().copied()))
         };
         if let Some(index) = &header.index {
@@ -153,9 +156,11 @@ fn column<T: Copy + PartialEq>(part: &Delivery, whole: &[T], base: u64, unset: T
     if part.deliver.iter().flat_map(values).all(|value| *value == unset) {
         return Vec::new();
     }
-    let mut column = Vec::with_capacity(part.count as usize);
+    let mut column = Vec::with_capacity(part.record_count() as usize);
     for range in &part.deliver {
-        column.resize((range.first - part.base_offset) as usize, unset);
+        if !part.sparse {
+            column.resize((range.first - part.base_offset) as usize, unset);
+        }
         column.extend_from_slice(values(range));
     }
     column
@@ -176,7 +181,7 @@ mod tests {
     use super::*;
 
     const BASE: u64 = 1_000;
-    const PLENTY: CutTerms = CutTerms { credit_bytes: u64::MAX };
+    const PLENTY: CutTerms = CutTerms { credit_bytes: u64::MAX, form: DeliveryForm::Dense };
 
     /// A message's offset, record and schedule.
     type Seen = (u64, Record, Schedule);
@@ -220,12 +225,13 @@ mod tests {
     /// The messages as a client reads them.
     fn read(part: &Delivery) -> Vec<Seen> {
         let (size, payload) = (part.uncompressed_size, part.payload.clone());
-        let mut records = Records::open(part.codec(), size, part.count, payload).expect("whole");
+        let mut records =
+            Records::open(part.codec(), size, part.record_count(), payload).expect("whole");
         let records: Vec<Record> = std::iter::from_fn(|| records.read().expect("whole")).collect();
         for length in [part.deliver_at_ms.len(), part.priority.len(), part.ttl_ms.len()] {
             assert!(length == 0 || length == records.len());
         }
-        let record = |offset: u64| records[(offset - part.base_offset) as usize].clone();
+        let record = |offset: u64| records[part.place_of(offset)].clone();
         let offsets = part.deliver.iter().flat_map(|range| range.first..=range.last);
         offsets.map(|offset| (offset, record(offset), part.schedule(offset))).collect()
     }
@@ -242,7 +248,7 @@ mod tests {
         assert_eq!(spans(&parts), [(1_011, 11), (2_001, 1), (2_501, 1)]);
         assert_eq!(parts[0].deliver_at_ms[1..10], [0_u64; 9]);
         let credit_bytes = parts[0].payload.len() as u64 + 1;
-        let parts = cut(&whole, &runs, CutTerms { credit_bytes }).expect("smaller");
+        let parts = cut(&whole, &runs, CutTerms { credit_bytes, ..PLENTY }).expect("smaller");
         assert_eq!(spans(&parts), [(1_011, 11), (2_001, 501)]);
     }
 
@@ -252,6 +258,17 @@ mod tests {
         let parts = cut(&whole, &[(1_000, 1_001), (4_000, 4_001)], PLENTY).expect("smaller");
         assert_eq!(spans(&parts), [(1_000, 3_001)]);
         assert!(parts[0].payload.len() < 200, "{}", parts[0].payload.len());
+    }
+
+    #[test]
+    fn a_sparse_part_has_only_its_messages() {
+        let whole = batch(4_000, Codec::Unspecified, true);
+        let terms = CutTerms { form: DeliveryForm::Sparse, ..PLENTY };
+        let parts = cut(&whole, &[(1_011, 1_013), (2_001, 2_002)], terms).expect("smaller");
+        assert_eq!(spans(&parts), [(1_011, 991)]);
+        assert_eq!(parts[0].deliver_at_ms, [1_011, 2 * 1_012, 2_001]);
+        let records = [1_011, 1_012, 2_001].map(|offset| message(offset, true).1).to_vec();
+        assert_eq!(parts[0].payload, RecordBatch { records }.encode_to_vec());
     }
 
     #[test]
@@ -265,6 +282,7 @@ mod tests {
         fn the_parts_have_the_messages_of_their_runs_and_only_the_last_uses_up_the_credit(
             steps in prop::collection::vec((prop_oneof![0..4_u64, 0..150_u64], 1..4_u64), 1..12),
             codec in prop::sample::select(vec![Codec::Unspecified, Codec::Lz4, Codec::Zstd]),
+            form in prop::sample::select(vec![DeliveryForm::Dense, DeliveryForm::Sparse]),
             has_schedules in any::<bool>(),
             credit_bytes in prop_oneof![1..400_u64, Just(u64::MAX)],
         ) {
@@ -275,7 +293,7 @@ mod tests {
             }
             let whole = batch(2_000, codec, has_schedules);
             prop_assert!(is_worth_cutting(&whole.0, &runs));
-            let terms = CutTerms { credit_bytes };
+            let terms = CutTerms { credit_bytes, form };
             let parts = cut(&whole, &runs, terms).expect("smaller");
             let offsets = runs.iter().flat_map(|run| run.0..run.1);
             let wanted: Vec<Seen> = offsets.map(|offset| message(offset, has_schedules)).collect();

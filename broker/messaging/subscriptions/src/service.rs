@@ -278,6 +278,7 @@ pub(super) fn consumer_spec(
         as_queue: open.as_queue,
         waits_for_active: open.waits_for_active,
         refunds_releases: open.refunds_releases,
+        short_deliveries: open.short_deliveries,
         feed: open.feed,
         key_slots: None,
     }

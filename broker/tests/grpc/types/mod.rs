@@ -8,6 +8,7 @@ mod failing;
 mod in_order;
 mod key_shared;
 mod shared;
+pub(crate) mod sizes;
 mod unawaited;
 mod whole_batches;
 

@@ -54,9 +54,12 @@ impl<B: DispatchBatch> DeliveryTracker<B> {
             released_credit,
             start_reports,
             backoff,
+            form,
             as_queue,
         } = policy;
-        self.change_consumer(consumer, |known| known.policy.backoff = backoff);
+        self.change_consumer(consumer, |known| {
+            (known.policy.backoff, known.policy.form) = (backoff, form);
+        });
         if start_reports == StartReports::Sent {
             self.change_consumer(consumer, |known| known.policy.start_reports = start_reports);
         }

@@ -53,6 +53,9 @@ impl Worker {
             delivery.payload = Bytes::new();
             (delivery.priority, delivery.ttl_ms, delivery.deliver_at_ms) = Default::default();
         }
+        if let Some(repeats) = &mut self.repeats {
+            repeats.leave_out(&mut delivery);
+        }
         run.delivery = Some(delivery);
         self.runs.push(run);
         self.runs_bytes += bytes;

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use geminga_base::errors::Refusal;
 use geminga_dispatcher::{DeliveryPolicy, DispatchKind, RangeSet, Run};
 use geminga_ownership::{dispatchers, dispatchers::offset_ranges};
+use geminga_proto::repeats::Repeats;
 use geminga_proto::v1::{
     Claim, Flow, Flush, HeldJobs, JobRun, Leave, Lost, OffsetRange, OpenWork, Ready,
     SegmentAssigned, SettleOutcomes, Stalled, Stop, consume_frame::Frame, consume_reply,
@@ -104,6 +105,8 @@ pub(super) struct Worker {
 
     is_serial: bool,
     decodes_batches: bool,
+    /// Set if the client takes short deliveries.
+    repeats: Option<Repeats>,
     processing_ms_max: u64,
 
     flows: u64,
@@ -150,6 +153,7 @@ impl Worker {
         let mut worker = Self {
             is_serial: open.serial,
             decodes_batches: open.decodes_batches,
+            repeats: open.short_deliveries.then(Repeats::default),
             processing_ms_max: open.processing_ms_max,
             stall: StallDetector::new(open.processing_ms_max),
             ..Self::default()

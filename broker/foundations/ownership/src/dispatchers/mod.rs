@@ -85,6 +85,7 @@ pub struct ConsumerSpec {
     pub as_queue: bool,
     pub waits_for_active: bool,
     pub refunds_releases: bool,
+    pub short_deliveries: bool,
     pub feed: Option<geminga_proto::v1::Feed>,
     pub key_slots: Option<geminga_dispatcher::KeySlots>,
 }

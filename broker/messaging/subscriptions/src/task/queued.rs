@@ -336,6 +336,7 @@ fn is_packed(stored: &StoredBatch) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use geminga_dispatcher::DeliveryForm;
     use geminga_managed_ledger::Recalls;
     use geminga_proto::{
         offset_set::OffsetSet,
@@ -347,7 +348,7 @@ mod tests {
 
     use super::*;
 
-    const PLENTY: CutTerms = CutTerms { credit_bytes: u64::MAX };
+    const PLENTY: CutTerms = CutTerms { credit_bytes: u64::MAX, form: DeliveryForm::Dense };
 
     fn batch(codec: Codec) -> Queued {
         let record = |n: u8| Record { value: Some(vec![n; 200].into()), ..Record::default() };

@@ -226,7 +226,7 @@ impl Consumer {
     }
 
     pub(crate) fn cut_terms(&self) -> CutTerms {
-        CutTerms { credit_bytes: self.credit_bytes() }
+        CutTerms { credit_bytes: self.credit_bytes(), form: self.policy.form }
     }
 
     /// The number of messages that it could take now, if it may hold `held_max`.

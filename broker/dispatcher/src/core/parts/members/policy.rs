@@ -10,6 +10,7 @@ pub struct ConsumerPolicy {
     pub released_credit: ReleasedCredit,
     pub start_reports: StartReports,
     pub backoff: RetryBackoff,
+    pub form: DeliveryForm,
     /// The consumer expects a classic queue. It gets no prefetch window, and from now on no fresh message overtakes a ready one.
     pub as_queue: bool,
 }
@@ -24,6 +25,16 @@ pub(crate) struct ConsumerOptions {
     pub(crate) start_reports: StartReports,
     pub(crate) key_seat: KeySeat,
     pub(crate) backoff: RetryBackoff,
+    pub(crate) form: DeliveryForm,
+}
+
+/// The form in which a consumer understands scattered messages of one batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DeliveryForm {
+    /// Each offset between them has a record too.
+    #[default]
+    Dense,
+    Sparse,
 }
 
 /// The pause after a consumer's failed attempts, however they fail.
