@@ -101,7 +101,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 	if err != nil {
 		return nil, err
 	}
-	open := &pb.OpenConsume{Subscription: subscription, Settings: o.Settings.frame(), ReportsStarts: true}
+	open := &pb.OpenConsume{Subscription: subscription, Settings: o.Settings.frame(), ReportsStarts: true, ShortDeliveries: true}
 	if open.ConsumerName, err = consumerName(o.Name); err != nil {
 		return nil, err
 	}

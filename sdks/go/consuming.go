@@ -47,6 +47,7 @@ type consuming struct {
 	warned string
 
 	// The present stream.
+	repeats       repeats
 	window        window
 	granted, used credit
 	// grantedAt is when credit was last granted for half the window's messages.

@@ -85,6 +85,7 @@ func (s *consuming) onOpened(opened *pb.ConsumeOpened, now instant) {
 }
 
 func (s *consuming) onDelivery(delivery *pb.Delivery, now instant) {
+	s.repeats.restore(delivery)
 	count, err := countOf(delivery)
 	// Bytes may run over by the rest of one batch, which cannot be cut.
 	if err == nil && (s.used.bytes >= s.granted.bytes || s.used.messages+count > s.granted.messages) {

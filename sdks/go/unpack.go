@@ -23,20 +23,39 @@ func countOf(d *pb.Delivery) (uint64, *Error) {
 	return count, nil
 }
 
+// repeats has the fields of a stream's previous delivery, which the server does not send again.
+type repeats struct {
+	handle   []byte
+	producer string
+}
+
+// restore must see each delivery of a stream, in order. The first one leaves nothing out.
+func (r *repeats) restore(d *pb.Delivery) {
+	if d.SameHandle {
+		d.Handle = r.handle
+	}
+	if d.SameProducer {
+		d.ProducerName = r.producer
+	}
+	r.handle, r.producer = d.Handle, d.ProducerName
+}
+
 // unpacked is a delivered batch that is read from its front to its end.
 type unpacked struct {
 	delivery  *pb.Delivery
 	segment   uint32
 	published time.Time
-	// rest begins with the record at the offset next.
+	// rest begins with the record whose number is next.
 	rest []byte
 	next uint64
+	// The ranges of a sparse delivery that are passed, and their records.
+	passedRanges, passedRecords uint64
 	// err says why none of it can be read.
 	err error
 }
 
 func unpack(d *pb.Delivery, segment uint32) unpacked {
-	u := unpacked{delivery: d, segment: segment, published: fromEpochMillis(d.PublishTimeMs), next: d.BaseOffset}
+	u := unpacked{delivery: d, segment: segment, published: fromEpochMillis(d.PublishTimeMs)}
 	if d.Format == pb.PayloadFormat_PAYLOAD_FORMAT_KAFKA_V2 {
 		u.err = errors.New("a Kafka batch that is not valid, or decompresses to more than native readers accept")
 		return u
@@ -50,26 +69,43 @@ func unpack(d *pb.Delivery, segment uint32) unpacked {
 		return u
 	}
 	u.rest, u.err = decompress(d.Codec, d.UncompressedSize, d.Payload)
-	found := uint32(0)
+	found, declared := uint64(0), uint64(d.Count)
+	if d.Sparse {
+		declared, _ = countOf(d)
+	}
 	for rest := u.rest; u.err == nil && len(rest) > 0; {
 		var record []byte
 		if record, rest, u.err = nextRecord(rest); record != nil {
 			found++
 		}
 	}
-	if u.err == nil && found != d.Count {
-		u.err = fmt.Errorf("a batch of %d messages holds %d", d.Count, found)
+	if u.err == nil && found != declared {
+		u.err = fmt.Errorf("a batch of %d messages holds %d", declared, found)
 	}
 	return u
 }
 
-// read decodes the message at this offset, which is in the batch and above those read before.
+// placeOf is the number of the record for this offset, which is as in read.
+func (u *unpacked) placeOf(offset uint64) uint64 {
+	d := u.delivery
+	if !d.Sparse {
+		return offset - d.BaseOffset
+	}
+	for r := d.Deliver[u.passedRanges]; offset > r.Last; r = d.Deliver[u.passedRanges] {
+		u.passedRanges++
+		u.passedRecords += r.Last - r.First + 1
+	}
+	return u.passedRecords + offset - d.Deliver[u.passedRanges].First
+}
+
+// read decodes the message at this offset, which is delivered and above those read before.
 func (u *unpacked) read(offset uint64, into *Stored) error {
 	if u.err != nil {
 		return u.err
 	}
 	var record []byte
-	for ; u.next <= offset; u.next++ {
+	place := u.placeOf(offset)
+	for ; u.next <= place; u.next++ {
 		record, u.rest, _ = nextRecord(u.rest) // unpack has walked over all of them
 	}
 	into.ID, into.PublishTime, into.Producer = ID{u.segment, offset}, u.published, u.delivery.ProducerName
@@ -77,7 +113,7 @@ func (u *unpacked) read(offset uint64, into *Stored) error {
 		into.traceparent = u.delivery.Traceparent
 	}
 	d := u.delivery
-	into.setSchedule(int(offset-d.BaseOffset), d.DeliverAtMs, d.Priority, d.TtlMs)
+	into.setSchedule(int(place), d.DeliverAtMs, d.Priority, d.TtlMs)
 	return readRecord(record, &into.Message)
 }
 

@@ -54,6 +54,7 @@ type working struct {
 	flying              map[uint64]*source
 	unsent              []*pb.Flow
 	flows               uint64
+	repeats             repeats
 	said                flowState
 	flowedAt, holdUntil instant
 }
@@ -67,7 +68,7 @@ func (f *feed) startWorker(ctx context.Context) *Error {
 		ready: ready, startedAt: monotonic(), flying: map[uint64]*source{},
 		frame: &pb.OpenWork{
 			Topic: f.topic, Subscription: o.Subscription, ConsumerName: o.ConsumerName, Instance: rand.Uint64() | 1,
-			CreateAt: o.CreateAt, Settings: o.Settings, Queue: o.Queue, DecodesBatches: true,
+			CreateAt: o.CreateAt, Settings: o.Settings, Queue: o.Queue, DecodesBatches: true, ShortDeliveries: true,
 		},
 	}
 	s.log = f.life.client.log.With("topic", f.topic, "subscription", o.Subscription)

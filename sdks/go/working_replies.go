@@ -73,6 +73,7 @@ func (s *working) onRun(sent *pb.JobRun, returnAt, now instant) *Error {
 	if d == nil || !s.isOpen || s.jobs.base+sent.FirstNumber != s.jobs.last+1 {
 		return refusal(ReasonUnexpectedFrame, "the server sent jobs out of sequence, or without a delivery")
 	}
+	s.repeats.restore(d)
 	count, err := countOf(d)
 	if err != nil {
 		return err

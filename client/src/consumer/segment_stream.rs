@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use geminga_proto::{
     names::{ConsumerName, SubscriptionName, TopicName},
     reason::{Reason, Retry},
+    repeats::Repeats,
     v1::{
         Assigned, ConsumeOpened, ConsumeReply, Delivery, Flush, GoAway, OpenConsume, QueueSettings,
         ReadFrom, Revoked, SubscriptionSettings, SubscriptionStart, SubscriptionType,
@@ -130,6 +131,7 @@ pub(super) struct SegmentStream {
     lingers: bool,
     claims_bytes_max: usize,
     unseen: Unseen,
+    repeats: Repeats,
     /// The messages handed out since the last lease check.
     news: Vec<(u64, u64)>,
     /// The time of the next lease check; none while no lease is held.
@@ -189,6 +191,7 @@ impl SegmentStream {
             lingers: false,
             claims_bytes_max: CLAIMS_BYTES_MAX,
             unseen: Unseen::default(),
+            repeats: Repeats::default(),
             news: Vec::new(),
             lease_at: None,
             settle_at: None,
@@ -401,6 +404,7 @@ impl SegmentStream {
                     self.settles.claims(self.claims_bytes_max, !self.handover.hears_resumes());
                 open.resumes = self.attached;
                 open.reports_starts = true;
+                open.short_deliveries = true;
                 open.home = self.role.on_the_wire().into();
             }
             Target::Reader { from, compacted, filter } => {
@@ -547,7 +551,8 @@ impl SegmentStream {
         self.handover.revoke(&ranges, key_max, self.unseen.delivered());
     }
 
-    fn on_delivery(&mut self, delivery: Delivery, now: Instant) {
+    fn on_delivery(&mut self, mut delivery: Delivery, now: Instant) {
+        self.repeats.restore(&mut delivery);
         self.look(now); // messages accepted so far are not handed out again
         let Line::Open(line) = &mut self.line else { return };
         let Some(ranges) = ranges_of(&delivery) else {

@@ -253,14 +253,18 @@ pub(crate) fn shortened(mut reason: String) -> String {
 #[derive(Debug)]
 pub(crate) struct Batch {
     records: Result<Records, Damaged>,
-    /// The offset of the next record.
+    /// The offset after the last message that was read; at first that of the batch.
     at: u64,
+    /// The number of the next record.
+    place: usize,
+    /// There are records only for `offsets`.
+    is_sparse: bool,
     /// Offsets to hand out, as inclusive ranges; the next one is the last.
     offsets: Vec<(u64, u64)>,
     producer: Arc<str>,
     publish_time_ms: u64,
-    /// The offset of the batch, and the delivery times, priorities and TTLs of its messages, if any has one.
-    schedules: Option<Box<(u64, RecordIndex)>>,
+    /// The delivery times, priorities and TTLs of its records, if any has one.
+    schedules: Option<Box<RecordIndex>>,
     pub(crate) attempt: u32,
 }
 
@@ -275,11 +279,13 @@ impl Batch {
                 ttl_ms: take(&mut delivery.ttl_ms),
                 ..RecordIndex::default()
             };
-            Box::new((delivery.base_offset, index))
+            Box::new(index)
         });
         Self {
             schedules,
             at: delivery.base_offset,
+            place: 0,
+            is_sparse: delivery.sparse,
             offsets,
             producer: delivery.producer_name.as_str().into(),
             publish_time_ms: delivery.publish_time_ms,
@@ -308,13 +314,15 @@ impl Batch {
                 return Some(Err(Damage::new(segment, (offset, last), why.clone())));
             }
         };
-        let mut record = read_at(records, offset - self.at);
-        if let (Ok(record), Some((base, index))) = (&mut record, self.schedules.as_deref()) {
-            let schedule = index.schedule((offset - base) as usize);
+        let passed_by = if self.is_sparse { 0 } else { offset - self.at };
+        let place = self.place + passed_by as usize;
+        let mut record = read_at(records, passed_by);
+        if let (Ok(record), Some(index)) = (&mut record, self.schedules.as_deref()) {
+            let schedule = index.schedule(place);
             record.deliver_at_ms = Some(schedule.deliver_at_ms).filter(|time| *time > 0);
             (record.priority, record.ttl_ms) = (schedule.priority, schedule.ttl_ms);
         }
-        self.at = offset + 1;
+        (self.at, self.place) = (offset + 1, place + 1);
         if offset >= last {
             self.offsets.pop();
         }
@@ -344,7 +352,7 @@ fn open_records(delivery: Delivery) -> Result<Records, Damaged> {
     }
     let codec = Codec::try_from(delivery.codec)
         .map_err(|_| Damaged(format!("codec {} is not known here", delivery.codec)))?;
-    Records::open(codec, delivery.uncompressed_size, delivery.count, delivery.payload)
+    Records::open(codec, delivery.uncompressed_size, delivery.record_count(), delivery.payload)
 }
 
 /// Skips this many records, and reads the next one.
@@ -369,4 +377,47 @@ pub(crate) fn ranges_of(delivery: &Delivery) -> Option<Vec<(u64, u64)>> {
         ranges.push((range.first, range.last));
     }
     (!ranges.is_empty()).then_some(ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use geminga_proto::v1::{self, OffsetRange, RecordBatch};
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_sparse_delivery_has_the_same_messages_as_a_dense_one() {
+        let read = |sparse: bool, present: &[u64]| {
+            let value = |offset: &u64| Some(offset.to_string().into());
+            let records = present
+                .iter()
+                .map(|offset| v1::Record { value: value(offset), ..v1::Record::default() });
+            let payload = RecordBatch { records: records.collect() }.encode_to_vec();
+            let delivery = Delivery {
+                base_offset: 10,
+                count: 5,
+                format: PayloadFormat::Native.into(),
+                uncompressed_size: payload.len() as u32,
+                payload: payload.into(),
+                deliver: vec![
+                    OffsetRange { first: 10, last: 11 },
+                    OffsetRange { first: 14, last: 14 },
+                ],
+                deliver_at_ms: present.to_vec(),
+                sparse,
+                ..Delivery::default()
+            };
+            let ranges = ranges_of(&delivery).expect("valid");
+            let (mut batch, mut found) = (Batch::open(delivery, ranges), Vec::new());
+            while let Some(Ok(stored)) = batch.next(0) {
+                assert_eq!(stored.record.deliver_at_ms, Some(stored.id.offset));
+                found.push((stored.id.offset, stored.record.value.clone()));
+            }
+            found
+        };
+        let dense = read(false, &[10, 11, 12, 13, 14]);
+        assert_eq!(dense.iter().map(|one| one.0).collect::<Vec<_>>(), [10, 11, 14]);
+        assert_eq!(read(true, &[10, 11, 14]), dense);
+    }
 }

@@ -11,7 +11,7 @@ import geminga
 from geminga._java_hash import pulsar_segment
 from geminga._message import Origin
 from geminga._murmur2 import kafka_segment, murmur2
-from geminga._records import Compression, compress, encode, split
+from geminga._records import Compression, Repeats, compress, encode, split
 from geminga._status import in_stream
 from geminga.v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, RecordBatch
 from geminga.v1.subscriber_pb2 import Delivery
@@ -20,6 +20,25 @@ from geminga.v1.subscriber_pb2 import Delivery
 def delivery(plain: bytes, compression: Compression | None, size: int) -> Delivery:
     codec, payload = compress(plain, compression)
     return Delivery(count=1, format=PAYLOAD_FORMAT_NATIVE, codec=codec, payload=payload, uncompressed_size=size)
+
+
+def test_a_sparse_delivery_has_records_and_schedules_only_for_its_offsets() -> None:
+    plain = b"".join(encode(None, value, [], None)[0] for value in (b"a", b"b", b"c"))
+    sparse = delivery(plain, None, len(plain))
+    sparse.base_offset, sparse.count, sparse.sparse = 10, 11, True
+    sparse.deliver.add(first=10, last=11)
+    sparse.deliver.add(first=20, last=20)
+    sparse.priority.extend([1, 2, 3])
+    assert len(split(sparse)) == 3
+    assert [Origin("t", 0, sparse, None).schedule(offset)[1] for offset in (10, 11, 20)] == [1, 2, 3]
+
+
+def test_fields_that_are_left_out_come_from_the_previous_delivery() -> None:
+    repeats, last = Repeats(), Delivery(same_handle=True, same_producer=True)
+    repeats.restore(Delivery(handle=b"first", producer_name="shop"))
+    repeats.restore(Delivery(handle=b"second", same_producer=True))
+    repeats.restore(last)
+    assert (last.handle, last.producer_name) == (b"second", "shop")
 
 
 def test_keys_hash_as_in_every_sdk() -> None:

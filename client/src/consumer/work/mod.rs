@@ -113,6 +113,7 @@ impl Worker {
             settings: requested.clone(),
             queue: queue.as_deref().cloned(),
             decodes_batches: true,
+            short_deliveries: true,
             ..OpenWork::default()
         };
         let usual =

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 
 use geminga_proto::{
     reason::{Reason, Retry},
+    repeats::Repeats,
     v1::{
         Flow, HeldJobs, Jobs, OffsetRange, SegmentSettle, SettleOutcomes, SubscriptionType,
         settle::Verb,
@@ -45,6 +46,7 @@ const DEMAND_LASTS_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct WorkState {
     pub(super) jobs: JobTable,
+    repeats: Repeats,
     /// The started jobs of all streams, by segment.
     settles: BTreeMap<u32, Settles>,
     /// The keys whose handlers run, each with the jobs that it blocks. A handler may outlast its job and its stream.
@@ -79,6 +81,7 @@ impl WorkState {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             jobs: JobTable::default(),
+            repeats: Repeats::default(),
             settles: BTreeMap::new(),
             busy: BTreeMap::new(),
             origin: now,
@@ -132,7 +135,8 @@ impl WorkState {
     pub(super) fn on_jobs(&mut self, jobs: Jobs, now: Instant) -> Result<(), Error> {
         let return_at = now + millis(jobs.wait_ms.into());
         for run in jobs.runs {
-            let delivery = run.delivery.unwrap_or_default();
+            let mut delivery = run.delivery.unwrap_or_default();
+            self.repeats.restore(&mut delivery);
             let is_numbered = (1..u64::MAX / 2).contains(&run.first_number);
             let Some(ranges) = ranges_of(&delivery).filter(|_| is_numbered) else {
                 let words = "a delivery names offsets outside its batch, or none";

@@ -233,6 +233,7 @@ class Client:
             settings=settings_on_the_wire(settings),
             queue=queue_on_the_wire(queue),
             reports_starts=True,
+            short_deliveries=True,
         )
         consuming = Consuming(
             opening,

@@ -19,7 +19,7 @@ from ._names import LONGEST, millis
 from ._order import Order
 from ._pending import Outcome
 from ._queues import ignored, needs_upgrade
-from ._records import offsets_of
+from ._records import Repeats, offsets_of
 from ._runtime import runtime
 from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
 from ._settles import Ask, Request
@@ -129,7 +129,7 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
         SegmentSettler.__init__(self, settings.open.topic, settings.open.subscription)
         self._settings, self._receiver, self._open_by = settings, receiver, open_by
         self._reads = settings.open.HasField("reader")
-        self.order = Order()
+        self.order, self._repeats = Order(), Repeats()
         self._frames: deque[wire.Settle] = deque()
         self.ready = Outcome()
         self.trouble: GemingaError = Unavailable("the stream was not opened in time")
@@ -268,6 +268,7 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
             self.active, self._assigned = reply.assigned.active, reply.assigned.epoch
 
     def _on_delivery(self, delivery: wire.Delivery, now: float) -> None:
+        self._repeats.restore(delivery)
         try:
             arrival = Arrival(self, delivery, offsets_of(delivery), len(delivery.payload))
         except Damaged as error:

@@ -350,7 +350,8 @@ class Inbox:
             try:
                 if arrival.records is None:
                     arrival.records = split(arrival.delivery)
-                message = kind(arrival.origin, offset, arrival.records[offset - arrival.base], hold)
+                place = at if arrival.origin.sparse else offset - arrival.base
+                message = kind(arrival.origin, offset, arrival.records[place], hold)
             except Damaged as damage:
                 self._pass_by(arrival, len(arrival.offsets) if arrival.records is None else at + 1, damage)
                 return None

@@ -1,5 +1,6 @@
 """Messages as the application gets them."""
 
+from bisect import bisect_left
 from collections.abc import Coroutine
 from traceback import format_exception_only
 from types import TracebackType
@@ -14,7 +15,7 @@ from ._holds import Hold
 from ._names import millis
 from ._pending import Pending
 from ._queues import NO_TTL, SUBJECT_HEADER
-from ._records import Data, Headers, decode_headers, is_text
+from ._records import Data, Headers, decode_headers, is_text, offsets_of
 from ._request import on_the_wire, send_reply
 from ._runtime import runtime
 from ._settles import ACCEPT, ACCEPT_UP_TO, Ask
@@ -36,19 +37,22 @@ class Settler(Protocol):
 class Origin:
     """Data shared by the messages of one delivery."""
 
-    __slots__ = ("topic", "segment", "publish_time_ms", "producer", "attempt", "settler", "base", "schedules")
+    __slots__ = ("topic", "segment", "publish_time_ms", "producer", "attempt", "settler", "base", "sparse", "schedules")
 
     def __init__(self, topic: str, segment: int, delivery: Delivery, settler: Settler | None) -> None:
         self.topic, self.segment, self.settler = topic, segment, settler
         self.publish_time_ms, self.producer = delivery.publish_time_ms, delivery.producer_name
         self.attempt = max(delivery.attempt, 1)
         self.base = delivery.base_offset
+        self.sparse = offsets_of(delivery) if delivery.sparse else None
+        """The offsets of the records, if they have gaps."""
         # Copies: the delivery's own arrays would keep its payload in memory.
         self.schedules = tuple(delivery.deliver_at_ms), tuple(delivery.priority), tuple(delivery.ttl_ms)
 
     def schedule(self, offset: int) -> tuple[int, int, int]:
         """The delivery time, priority and TTL of the message at this offset, as on the wire."""
-        place, (times, priorities, ttls) = offset - self.base, self.schedules
+        place = offset - self.base if self.sparse is None else bisect_left(self.sparse, offset)
+        times, priorities, ttls = self.schedules
         return (
             times[place] if place < len(times) else 0,
             priorities[place] if place < len(priorities) else 0,

@@ -172,9 +172,30 @@ def split(delivery: Delivery | Batch) -> Sequence[bytes]:
         records: Sequence[bytes] = _ShallowBatch.FromString(plain).records
     except (DecodeError, RuntimeError, zstandard.ZstdError) as error:
         raise Damaged(str(error)) from None
-    if len(records) != delivery.count:
-        raise Damaged(f"it has {len(records)} messages and declares {delivery.count}")
+    count = delivery.count
+    if isinstance(delivery, Delivery) and delivery.sparse:
+        count = sum(run.last + 1 - run.first for run in delivery.deliver)
+    if len(records) != count:
+        raise Damaged(f"it has {len(records)} messages and declares {count}")
     return records
+
+
+class Repeats:
+    """The fields of a stream's previous delivery, which the server does not send again."""
+
+    def __init__(self) -> None:
+        self._handle, self._producer = b"", ""
+
+    def restore(self, delivery: Delivery) -> None:
+        """Must see each delivery of a stream, in order. The first one leaves nothing out."""
+        if delivery.same_handle:
+            delivery.handle = self._handle
+        else:
+            self._handle = delivery.handle
+        if delivery.same_producer:
+            delivery.producer_name = self._producer
+        else:
+            self._producer = delivery.producer_name
 
 
 def offsets_of(delivery: Delivery) -> list[int]:

@@ -22,7 +22,7 @@ from ._layout import Layout
 from ._line import Line
 from ._message import STILL_HANGS, Message, Origin, reject_damaged
 from ._pending import Outcome, locking
-from ._records import offsets_of, split
+from ._records import Repeats, offsets_of, split
 from ._runtime import runtime
 from ._settler import SETTLE_LINGER, SWEEP, SegmentSettler
 from ._settles import Ask, Request, accepts
@@ -113,12 +113,14 @@ class WorkLine(Line[wire.WorkReply]):
             instance=secrets.randbits(64) | 1,
             processing_ms_max=settings.shared_job_ms_max(asked.settings),
             decodes_batches=True,
+            short_deliveries=True,
             **{name: getattr(asked, name) for name in ("create_at", "settings", "queue") if asked.HasField(name)},
         )
         self.ready = Outcome()
         self.trouble: GemingaError = Unavailable("the stream was not opened in time")
         self.jobs, self.demand, self.tokens = Jobs(), Demand(), itertools.count(1)
         self.segments: dict[int, WorkSegment] = {}
+        self._repeats = Repeats()
         self.unsent: dict[WorkSegment, None] = {}
         """The segments that have settles or a flush to send."""
         self.closing = self.stopping = self.ends_batch = False
@@ -333,6 +335,7 @@ class WorkLine(Line[wire.WorkReply]):
 
     def _on_run(self, sent: wire.JobRun, return_at: float) -> None:
         delivery, base = sent.delivery, self.jobs.base
+        self._repeats.restore(delivery)
         offsets, handle, first = offsets_of(delivery), delivery.handle, base + sent.first_number
         if first <= self.jobs.last or {len(sent.after), len(sent.expires_at_ms)} - {0, len(offsets)}:
             raise UnexpectedFrame("the server has sent jobs whose numbers do not fit")
