@@ -7,6 +7,7 @@ use futures::{
 };
 use geminga_proto::{
     records::Records,
+    repeats::Repeats,
     v1::{
         ConsumeFrame, ConsumeReply, Delivery, OffsetRange, OpenConsume, Record,
         consume_frame::Frame, consume_reply::Reply, subscriber_client::SubscriberClient,
@@ -21,6 +22,7 @@ pub(crate) struct Stream {
     replies: Streaming<ConsumeReply>,
     /// The reply that [`Self::readable`] has read ahead.
     ahead: Option<Result<Reply, Status>>,
+    repeats: Repeats,
 }
 
 impl Stream {
@@ -32,7 +34,7 @@ impl Stream {
         // The end of the requests would be a half-close, which the broker takes for a goodbye.
         let outbound = outbound.chain(stream::pending());
         let replies = SubscriberClient::new(services).consume(outbound).await?.into_inner();
-        let stream = Self { frames, replies, ahead: None };
+        let stream = Self { frames, replies, ahead: None, repeats: Repeats::default() };
         stream.send(Frame::Open(open));
         Ok(stream)
     }
@@ -54,6 +56,9 @@ impl Stream {
     /// The next reply that has arrived, or the end of the stream as an error.
     pub(crate) fn take(&mut self) -> Option<Result<Reply, Status>> {
         unconstrained(self.readable()).now_or_never()?;
+        if let Some(Ok(Reply::Delivery(delivery))) = &mut self.ahead {
+            self.repeats.restore(delivery);
+        }
         self.ahead.take()
     }
 }
@@ -64,12 +69,12 @@ pub(crate) fn offsets(ranges: &[OffsetRange]) -> impl Iterator<Item = u64> {
 
 /// The delivered messages, as (offset, number). A message's value is its number.
 pub(crate) fn messages(delivery: &Delivery) -> Vec<(u64, u64)> {
-    let Delivery { uncompressed_size, count, payload, .. } = delivery;
-    let records = Records::open(delivery.codec(), *uncompressed_size, *count, payload.clone());
+    let (size, count) = (delivery.uncompressed_size, delivery.record_count());
+    let records = Records::open(delivery.codec(), size, count, delivery.payload.clone());
     let mut records = records.expect("a batch of records");
     let records: Vec<Record> = std::iter::from_fn(|| records.read().expect("a record")).collect();
     let message = |offset: u64| {
-        let value = records[(offset - delivery.base_offset) as usize].value();
+        let value = records[delivery.place_of(offset)].value();
         (offset, u64::from_be_bytes(value.try_into().expect("the value is a number")))
     };
     offsets(&delivery.deliver).map(message).collect()

@@ -1,6 +1,6 @@
 //! A worker: a consumer with a prefetch buffer and a pool of handlers, whose process is replaced whenever it ends.
 //!
-//! It speaks the protocol of the first release, with or without reports of starts, and relies on what the docs promise: it goes on with a key as soon as the broker
+//! It speaks the protocol of the first release, with or without reports of starts and short deliveries, and relies on what the docs promise: it goes on with a key as soon as the broker
 //! has answered a release. Settles leave one turn after their handler ended, so a crash loses the last ones.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -200,6 +200,7 @@ impl Process<'_> {
             claims: self.held.values().map(claim).collect(),
             resumes: self.resumes,
             reports_starts: self.plan.reports_starts,
+            short_deliveries: self.slot.is_multiple_of(2),
             ..OpenConsume::default()
         };
         self.connect_ms = self.scene.now_ms() + RECONNECT_MS;

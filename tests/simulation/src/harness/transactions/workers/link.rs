@@ -6,9 +6,12 @@ use futures::{
     future::BoxFuture,
     stream::BoxStream,
 };
-use geminga_proto::v1::{
-    OpenWork, WorkFrame, WorkReply, work_frame::Frame, work_reply::Reply,
-    workers_client::WorkersClient,
+use geminga_proto::{
+    repeats::Repeats,
+    v1::{
+        OpenWork, WorkFrame, WorkReply, work_frame::Frame, work_reply::Reply,
+        workers_client::WorkersClient,
+    },
 };
 use tokio::task::coop::unconstrained;
 use tonic::{Status, Streaming};
@@ -23,6 +26,7 @@ pub(super) struct Link {
     frames: UnboundedSender<WorkFrame>,
     replies: BoxStream<'static, Result<WorkReply, Status>>,
     heard_ms: u64,
+    repeats: Repeats,
 }
 
 impl Link {
@@ -35,6 +39,7 @@ impl Link {
             frames,
             replies: Box::pin(opening.try_flatten_stream()),
             heard_ms: client.scene.now_ms(),
+            repeats: Repeats::default(),
         };
         link.send(Frame::Open(open));
         link
@@ -52,6 +57,13 @@ impl Link {
         };
         self.heard_ms = now_ms;
         let ended = || Status::unavailable("the broker ended the stream");
-        Some(next.transpose().and_then(|next| next.and_then(|next| next.reply).ok_or_else(ended)))
+        let mut reply =
+            next.transpose().and_then(|next| next.and_then(|next| next.reply).ok_or_else(ended));
+        if let Ok(Reply::Jobs(jobs)) = &mut reply {
+            for delivery in jobs.runs.iter_mut().filter_map(|run| run.delivery.as_mut()) {
+                self.repeats.restore(delivery);
+            }
+        }
+        Some(reply)
     }
 }

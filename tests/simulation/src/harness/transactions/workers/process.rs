@@ -81,6 +81,7 @@ pub(super) async fn run(mut client: Client, run: Arc<Run>, style: Style) {
             instance: client.random.u64() | 1,
             serial: style.is_serial,
             decodes_batches: style.decodes_batches,
+            short_deliveries: generation.is_multiple_of(2),
             processing_ms_max: PROCESSING_MS,
             ..OpenWork::default()
         };

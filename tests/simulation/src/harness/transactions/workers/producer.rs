@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use geminga_proto::{
     admin::v1::{UpdateTopicRequest, admin_client::AdminClient},
-    v1::{Message, SendRequest, SubscriptionType, messages_client::MessagesClient},
+    records,
+    v1::{
+        Codec, CompressedMessages, Message, MessageList, SendRequest, SubscriptionType,
+        messages_client::MessagesClient,
+    },
 };
 
 use super::{super::kafka::Link, Client, INPUT, Round, Run, ask, full_name, insist, judge, one_of};
@@ -76,9 +80,12 @@ impl Producer {
 
     /// Repeats one call until no outcome is open, and returns the stored messages.
     async fn call(&mut self, run: &Run, jobs: &[(u64, JobPlan)], round: Round) -> BTreeSet<u64> {
+        let list = MessageList { messages: jobs.iter().map(message).collect() };
+        let compressed = if self.sequence.is_multiple_of(2) { compress(&list) } else { None };
         let request = SendRequest {
             topic: full_name(INPUT),
-            messages: jobs.iter().map(message).collect(),
+            messages: if compressed.is_some() { Vec::new() } else { list.messages },
+            compressed,
             producer_name: "shop".to_owned(),
             first_sequence: self.sequence,
             layout_epoch: self.layout_epoch,
@@ -118,6 +125,17 @@ impl Producer {
             client.pause_up_to(2_000).await;
         }
     }
+}
+
+/// None if that would be no smaller.
+fn compress(list: &MessageList) -> Option<CompressedMessages> {
+    let plain = prost::Message::encode_to_vec(list);
+    Some(CompressedMessages {
+        codec: Codec::Zstd.into(),
+        uncompressed_size: plain.len() as u32,
+        count: list.messages.len() as u32,
+        payload: records::compress(Codec::Zstd, &plain)?,
+    })
 }
 
 /// The jobs of a round that draws none.
