@@ -5,9 +5,9 @@
 //! | passed | passed | needed   | needed | requested | requested |
 //!                   |    ^ a reader, and its window             |
 //! ```
-//! Passed runs serve other readers and redeliveries for a short time, and are evicted first. Those that no reader is behind are
-//! *spent*, and only a few of them are kept: their buffers then take the next fetches, so a lone reader touches little more than its
-//! window. Segments are spread over shards, each with its own lock. The memory bound and the order of eviction span all shards.
+//! Passed runs serve other readers and redeliveries for a short time, and are evicted first. Those from bookies that no reader is
+//! behind are *spent*, and only a few of them are kept: their buffers then take the next fetches, so a lone reader touches little more
+//! than its window. Segments are spread over shards, each with its own lock. The memory bound and the order of eviction span all shards.
 
 mod ahead;
 mod shard;
@@ -231,7 +231,8 @@ impl CatchUpCache {
             progress.wants_window &= next < end;
             contents.put_reader((log, next), progress, now);
             let window_bytes = reader.map(|_| window.map_or(0, |window| window.bytes));
-            let (at, free) = contents.mark(log, position.min(from)..reached, window_bytes, now)?;
+            let passed = position.min(from)..reached;
+            let (at, free) = contents.mark(log, passed, window_bytes, source, now)?;
             self.fill(contents, (log, at), window.filter(|_| at < end)?, free)
         });
         self.evict();

@@ -14,7 +14,7 @@ use geminga_proto::ids::Offset;
 use geminga_runtime::watch;
 use tokio::time::Instant;
 
-use super::{super::RunSlice, KEPT, Key, LogKey, ahead::Credit, window::Progress};
+use super::{super::RunSlice, KEPT, Key, LogKey, Source, ahead::Credit, window::Progress};
 
 /// A needed run moves to the end of its queue at most this often.
 const REFRESHED_AFTER: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ enum Use {
     /// A reader is in it, or has it in its window.
     Needed,
     Passed,
-    /// It is passed, and no known reader of its log is behind it.
+    /// It is passed, bookies have it, and no known reader of its log is behind it.
     Spent,
 }
 
@@ -204,12 +204,15 @@ impl Contents {
         log: LogKey,
         passed: Range<Offset>,
         window_bytes: Option<u64>,
+        source: Source,
         now: Instant,
     ) -> Option<(Offset, u64)> {
         let keys = (log, self.start_before(log, passed.start))..=(log, Offset(u64::MAX));
         let (mut at, mut free, mut runs_ahead) = (passed.end, window_bytes.unwrap_or(0), 0);
         let mut readers = self.readers.range((log, Offset(0))..=(log, Offset(u64::MAX)));
         let hindmost = match readers.next() {
+            // An object store charges for a second fetch, and its blocks are in no pool.
+            _ if source != Source::Bookies => Offset(0),
             Some((_, (progress, _))) if progress.is_shared => Offset(0),
             Some((key, _)) => key.1,
             None => Offset(u64::MAX),

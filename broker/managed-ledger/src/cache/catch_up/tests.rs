@@ -22,15 +22,19 @@ fn fill(cache: &Arc<CatchUpCache>, offsets: Range<u64>) {
 
 /// The bases of the batches that a read gets, and the read ahead that it begins.
 fn read(cache: &Arc<CatchUpCache>, from: u64, messages: usize) -> (Vec<u64>, Option<ReadAhead>) {
+    read_in(cache, Source::Bookies, from, messages)
+}
+
+fn read_in(
+    cache: &Arc<CatchUpCache>,
+    source: Source,
+    from: u64,
+    messages: usize,
+) -> (Vec<u64>, Option<ReadAhead>) {
     let mut read = Collected::new(Quota::new(Offset(from), END, usize::MAX, messages));
     cache.read(LOG, &mut read);
-    let note = ReadNote {
-        from: Offset(from),
-        end: END,
-        source: Source::Bookies,
-        has_waited: false,
-        burst_bytes: None,
-    };
+    let note =
+        ReadNote { from: Offset(from), end: END, source, has_waited: false, burst_bytes: None };
     let ahead = cache.note_read(LOG, &read, note).ahead;
     (read.of_runs().map(|batch| batch.base_offset.0).collect(), ahead)
 }
@@ -140,4 +144,18 @@ async fn readers_that_keep_in_step_leave_their_runs_to_each_other() {
         }
     }
     assert_eq!(cache.bytes(), 100 * 100_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_starts_later_finds_all_that_was_fetched_from_objects() {
+    let cache = Arc::new(CatchUpCache::new(64 << 20));
+    let source = Source::Objects { block_bytes: 1 << 20 };
+    for is_first in [true, false] {
+        for base in (0..100_000_u64).step_by(1_000) {
+            if is_first {
+                fill(&cache, base..base + 1_000);
+            }
+            assert_eq!(read_in(&cache, source, base, 1_000).0.len(), 100);
+        }
+    }
 }
