@@ -40,8 +40,8 @@ use crate::{
 
 /// Longer groups are worth a copy in the write cache only for their sort.
 const SHORT_GROUP_BYTES: u64 = 256 << 10;
-/// A file may need a sort while the blocks of its short entries are this fraction of it (as a divisor).
-const SHORT_ENTRIES_PART: u64 = 16;
+/// A file may need a sort while the blocks of its short spans are this fraction of it (as a divisor).
+const SHORT_SPANS_PART: u64 = 16;
 
 /// The file that groups are written to.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub(crate) struct JournalWriter {
     /// an idle journal never waits.
     resumes_at: Option<Instant>,
     probe: ProbeFile,
-    /// The bytes of short entries in the current file, each in whole blocks.
+    /// The bytes of short spans in the current file, each in whole blocks.
     short_bytes: u64,
     slow_syncs: SlowSyncs,
     /// Whether the batch left items in the queue.
@@ -433,14 +433,22 @@ impl JournalWriter {
         }
     }
 
-    /// Counts the batch's short entries. Returns whether a follower or a sort is likely to read its group.
+    /// Counts the batch's short spans, which are adjacent entries of one ledger. Returns whether a follower or a sort is likely to
+    /// read its group.
     fn is_worth_caching(&mut self, position: u64, length: u64) -> bool {
         let config = &self.shared.config;
-        let lengths = self.batch.iter().map(|(item, _)| item.bytes() as u64);
+        let spans = self.batch.chunk_by(|(one, _), (next, _)| match (one, next) {
+            (Item::Add { entry: one, .. }, Item::Add { entry: next, .. }) => {
+                one.ledger == next.ledger
+            }
+            _ => false,
+        });
+        let lengths =
+            spans.map(|span| span.iter().map(|(item, _)| item.bytes() as u64).sum::<u64>());
         let short = lengths.filter(|bytes| *bytes < config.short_bytes);
         self.short_bytes +=
             short.map(|bytes| bytes.next_multiple_of(BLOCK_BYTES as u64)).sum::<u64>();
-        let may_be_sorted = SHORT_ENTRIES_PART * self.short_bytes >= position + length;
+        let may_be_sorted = SHORT_SPANS_PART * self.short_bytes >= position + length;
         !self.batch.is_empty()
             && (length <= SHORT_GROUP_BYTES || (may_be_sorted && config.sorts_from_memory()))
     }

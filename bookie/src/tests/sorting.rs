@@ -96,6 +96,20 @@ async fn a_byte_of_a_hundred_interleaved_ledgers_is_written_twice_and_not_read()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_group_is_copied_only_if_its_ledgers_are_interleaved() {
+    let world = world(8);
+    let bookie = world.started().await;
+    let add = |id: u64| {
+        bookie.add(AddRequest { entry: batch(101, id), ..add_request(&bookie, 101, id, false) })
+    };
+    let answers = join_all((0..100).map(add).collect::<Vec<_>>()).await;
+    assert!(answers.iter().all(|answer| *answer == AddAnswer::Ok));
+    assert_eq!(world.metrics.write_cache_bytes.get(), 0);
+    let bytes = publish(&bookie, 0..1, Duration::ZERO).await;
+    assert!(world.metrics.write_cache_bytes.get() as u64 > bytes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_journal_reuses_its_sorted_files_from_the_third_on() {
     let mut world = world(8);
     let created = Arc::new(Mutex::new(Vec::<String>::new()));
