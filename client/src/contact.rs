@@ -29,7 +29,6 @@ use crate::{
     driver::{Driver, Gathering},
     error::Error,
     failover::Slack,
-    rest::RestGroups,
 };
 
 #[derive(Debug)]
@@ -47,7 +46,6 @@ pub(crate) struct Contact {
     is_verified: AtomicBool,
     /// Cancelled when another server has answered while this one was silent.
     replaced: CancellationToken,
-    pub(crate) rest_groups: RestGroups,
 }
 
 impl Contact {
@@ -60,7 +58,6 @@ impl Contact {
             is_retired: false.into(),
             is_verified: false.into(),
             replaced: CancellationToken::new(),
-            rest_groups: RestGroups::default(),
         })
     }
 

@@ -69,13 +69,6 @@ impl Heartbeat {
         self.asked_at = None;
     }
 
-    /// Records that the server was heard at this time, perhaps on another stream.
-    pub(crate) fn on_heard_elsewhere(&mut self, at: Instant) {
-        if at > self.heard_at {
-            self.on_heard(at);
-        }
-    }
-
     /// Records any frame that was sent.
     pub(crate) fn on_said(&mut self, now: Instant) {
         self.said_at = now;

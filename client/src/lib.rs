@@ -74,7 +74,6 @@ mod propagation;
 mod queue;
 mod record;
 mod request;
-mod rest;
 pub mod routing;
 pub mod schemas;
 mod signal;

@@ -392,25 +392,6 @@ async fn a_worker_that_is_silent_for_its_lease_loses_the_jobs_in_its_transaction
 }
 
 #[tokio::test]
-async fn a_resting_worker_gets_jobs_and_loses_them_when_it_is_silent_for_its_lease() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client().await;
-    let open = |instance| {
-        let mut open = shared(instance);
-        open.settings.as_mut().expect("set").lease_ms = 5_000;
-        open
-    };
-    let mut frozen = Worker::open(&client, open(1)).await.expect("opened");
-    frozen.send(Frame::Flow(Flow { resting: true, ..free(1) })).await;
-    publish(&client, 0, 1).await;
-    assert!(matches!(frozen.reply().await, Ok(Some(Reply::Jobs(_)))));
-    assert_eq!(refused(frozen.reply().await), Reason::StreamSilent);
-
-    let mut healthy = Worker::open(&client, open(2)).await.expect("opened");
-    assert_eq!(healthy.receive().await.id.ranges, one(0));
-}
-
-#[tokio::test]
 async fn invalid_frames_get_typed_errors() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;

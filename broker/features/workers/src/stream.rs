@@ -2,7 +2,7 @@
 
 use std::{
     future::poll_fn,
-    mem::{replace, take},
+    mem::take,
     pin::pin,
     sync::Arc,
     task::{Context, Poll},
@@ -20,7 +20,6 @@ use geminga_connections::{
 };
 use geminga_core::Session;
 use geminga_proto::{
-    key_hash::key_hash,
     reason::Reason,
     v1::{
         ConsumeOpened, GoAway, Ping, WatchReply, WorkFrame, WorkOpened, WorkReply,
@@ -37,10 +36,6 @@ use crate::{
 };
 
 pub(super) const PING_EVERY: Duration = Duration::from_secs(1);
-/// A resting worker gets a ping only when its task runs anyway, and this much later than others. Proxies end streams that stay silent.
-const REST_PING_DELAY: Duration = Duration::from_secs(15);
-/// The longest sleep of a resting worker's task.
-const REST_SLEEP_MAX: Duration = Duration::from_secs(60);
 /// A client may be silent for the subscription's lease (WK6). It needs the lower bound to reach another broker, and a busy event loop,
 /// which sends nothing, gets the upper one.
 const SILENCE_MS: (u64, u64) = (5_000, 30_000);
@@ -66,11 +61,6 @@ pub(super) struct WorkStream<'a> {
     began: Instant,
     ping_at: Instant,
     is_opened: bool,
-    /// The client's last frame has said so.
-    is_resting: bool,
-    /// The longest pause of a resting client that the lease allows, and the one that the client knows.
-    rest_ms: u32,
-    offered_rest_ms: u32,
     /// After the client's last frame: the end of the wait for the feeds, and the stream's result.
     ending: Option<(Instant, Result<(), Refusal>)>,
 }
@@ -100,9 +90,6 @@ impl<'a> WorkStream<'a> {
             began,
             ping_at: began + PING_EVERY,
             is_opened: false,
-            is_resting: false,
-            rest_ms: rest_ms(u64::MAX),
-            offered_rest_ms: 0,
             ending: None,
         }
     }
@@ -125,15 +112,10 @@ impl<'a> WorkStream<'a> {
         }
         if let Some(lease_ms) = self.worker.lease_ms.take() {
             self.life.set_heartbeat(heartbeat_ms(lease_ms), now);
-            self.rest_ms = rest_ms(lease_ms);
         }
         self.answer_open(now)?;
         self.read_client(context, now);
-        // The lease has become shorter, which the client learns when it opens its next stream.
-        let rests_too_long = self.is_resting && self.offered_rest_ms > self.rest_ms;
-        if self.ending.is_none()
-            && (rests_too_long || self.read_layouts(context)? || self.is_old(now))
-        {
+        if self.ending.is_none() && (self.read_layouts(context)? || self.is_old(now)) {
             self.end(Phase::Moving, Ok(()), now);
         }
         self.memory.resize(ByteCharge::in_steps(self.worker.memory_bytes() as u64));
@@ -163,33 +145,13 @@ impl<'a> WorkStream<'a> {
         Some(result)
     }
 
-    /// The task runs each second, which is often enough for all other deadlines of the stream, unless the worker rests.
+    /// The pings wake the task often enough for all other deadlines of the stream.
     fn set_alarm(&mut self, context: &mut Context<'_>, now: Instant) {
         let wait_ms = self.worker.next_ms().unwrap_or(u64::MAX).saturating_sub(self.worker.now_ms);
-        let wait = Duration::from_millis(wait_ms);
-        let rung = if self.may_sleep() {
-            let at = now + wait.min(REST_SLEEP_MAX);
-            let at = self.life.next().map_or(at, |next| next.min(at));
-            self.alarm.poll_until(context, Some(at))
-        } else {
-            let at = self.ping_due().min(now + wait.min(PING_EVERY));
-            pin!(self.alarm.no_later_than(at, now)).poll(context)
-        };
-        if rung.is_ready() {
+        let at = self.ping_at.min(now + PING_EVERY.min(Duration::from_millis(wait_ms)));
+        if pin!(self.alarm.no_later_than(at, now)).poll(context).is_ready() {
             context.waker().wake_by_ref();
         }
-    }
-
-    fn may_sleep(&self) -> bool {
-        self.is_resting
-            && self.ending.is_none()
-            && self.worker.is_waiting()
-            && self.outbox.is_open()
-            && !self.lacks_memory()
-    }
-
-    fn ping_due(&self) -> Instant {
-        if self.is_resting { self.ping_at + REST_PING_DELAY } else { self.ping_at }
     }
 
     fn lacks_memory(&self) -> bool {
@@ -253,13 +215,7 @@ impl<'a> WorkStream<'a> {
     }
 
     fn on_frame(&mut self, frame: WorkFrame, now: Instant) {
-        let rests =
-            self.is_opened && matches!(&frame.frame, Some(Frame::Flow(flow)) if flow.resting);
-        match (replace(&mut self.is_resting, rests), rests) {
-            (_, true) => self.life.rest(now),
-            (true, false) => self.life.end_rest(now),
-            (false, false) => self.life.heard(),
-        }
+        self.life.heard();
         let applied = match frame.frame {
             Some(Frame::Flow(flow)) => self.worker.on_flow(flow),
             Some(Frame::Leave(_)) => return self.end(Phase::Leaving, Ok(()), now),
@@ -329,13 +285,8 @@ impl<'a> WorkStream<'a> {
             self.feeds.float(&mut self.worker);
         }
         if let Some(ConsumeOpened { settings, queue, warning, .. }) = self.feeds.opened.take() {
-            let (rest_ms, broker) = (self.rest_ms, key_hash(self.session.config().id.as_bytes()));
-            self.push(
-                Reply::Opened(WorkOpened { settings, queue, warning, rest_ms, broker }),
-                0,
-                now,
-            );
-            (self.is_opened, self.offered_rest_ms) = (true, rest_ms);
+            self.push(Reply::Opened(WorkOpened { settings, queue, warning }), 0, now);
+            self.is_opened = true;
             self.feeds.stop_creating();
         } else if self.worker.now_ms >= 2 * OPENING_MS
             && let Some(refusal) = self.feeds.last_refusal.take()
@@ -352,7 +303,7 @@ impl<'a> WorkStream<'a> {
                 self.push(reply, bytes, now);
             }
         }
-        if self.ping_due() <= now {
+        if self.ping_at <= now {
             self.ping_at = now + PING_EVERY;
             if self.outbox.is_empty() {
                 self.push(Reply::Ping(Ping::default()), 0, now);
@@ -401,9 +352,4 @@ impl<'a> WorkStream<'a> {
 /// A client is silent after 3.2 heartbeat intervals.
 fn heartbeat_ms(lease_ms: u64) -> u32 {
     (lease_ms.clamp(SILENCE_MS.0, SILENCE_MS.1) * 5 / 16) as u32
-}
-
-/// A third of the silence after which a client is lost.
-fn rest_ms(lease_ms: u64) -> u32 {
-    (lease_ms.clamp(SILENCE_MS.0, SILENCE_MS.1) / 3) as u32
 }

@@ -287,14 +287,6 @@ impl WorkState {
         self.settles.values().all(Settles::is_empty)
     }
 
-    /// Whether the application waits for a job, and has none.
-    pub(super) fn is_waiting(&self) -> bool {
-        self.free > 0
-            && self.overdue_peak == 0
-            && self.jobs.waiting() == 0
-            && self.settles.values().all(|settles| settles.is_empty() && !settles.holds_any())
-    }
-
     /// Answers the callers whose settles have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         self.settles.values_mut().for_each(|settles| settles.expire(now));

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use geminga_proto::{
     reason::{Reason, Retry},
-    v1::{Flow, Leave, OpenWork, WorkFrame, WorkReply, work_frame::Frame, work_reply::Reply},
+    v1::{Leave, OpenWork, WorkFrame, WorkReply, work_frame::Frame, work_reply::Reply},
 };
 use geminga_runtime::waits::Alarm;
 use tokio::{
@@ -29,7 +29,6 @@ use crate::{
     framing::Replies,
     heartbeat::{Due, Heartbeat, Interval},
     metrics::Operation,
-    rest::Rest,
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -48,46 +47,7 @@ struct Call {
     frames: mpsc::Sender<WorkFrame>,
     replies: Replies<WorkReply>,
     heartbeat: Heartbeat,
-    /// None until the stream is open, and at a broker that lets no worker rest.
-    rest: Option<Rest>,
     has_left: bool,
-}
-
-impl Call {
-    fn resting(&self) -> Option<(&Rest, Instant)> {
-        self.rest.as_ref().and_then(|rest| Some((rest, rest.until()?)))
-    }
-
-    /// Whether the server has been silent for too long. While the stream rests, another one hears it.
-    fn is_lost(&mut self, now: Instant) -> bool {
-        if let Some(at) = self.resting().map(|(rest, _)| rest.broker_heard_at()) {
-            self.heartbeat.on_heard_elsewhere(at);
-        }
-        self.heartbeat.due(now) == Due::GiveUp
-    }
-
-    /// Whether a frame is due as a heartbeat, and whether frames that are sent now say that the worker rests. A rest begins only with a
-    /// heartbeat, so a busy worker sends no frame for it.
-    fn beat(&mut self, is_waiting: impl FnOnce() -> bool, now: Instant) -> (bool, bool) {
-        let until = self.resting().map(|(_, until)| until);
-        if until.is_none() && self.heartbeat.due(now) != Due::Ping {
-            return (false, false);
-        }
-        let rests = self.rest.as_mut().is_some_and(|rest| rest.is_allowed(now)) && is_waiting();
-        match until {
-            Some(until) if rests => (until <= now, true),
-            _ => {
-                self.heartbeat.on_pinged(now);
-                (true, rests)
-            }
-        }
-    }
-
-    /// The time of the next call of [`Self::beat`].
-    fn next_beat(&self) -> Instant {
-        self.resting()
-            .map_or_else(|| self.heartbeat.next(), |(rest, until)| until.min(rest.ask_at()))
-    }
 }
 
 enum Line {
@@ -229,16 +189,10 @@ impl WorkStream {
     fn on_reply(&mut self, inner: &mut Inner, reply: Option<Reply>, now: Instant) {
         let Line::Connected(call) = &mut self.line else { return };
         call.heartbeat.on_heard(now);
-        if let Some(rest) = &mut call.rest {
-            rest.on_heard(now);
-        }
         let has_left = call.has_left;
         match reply {
             Some(Reply::Opened(opened)) => {
                 tracing::debug!(topic = self.open.topic, "work stream open");
-                let (contact, broker, pause_ms) =
-                    (self.contact.as_ref(), opened.broker, opened.rest_ms);
-                call.rest = contact.and_then(|it| it.rest_groups.join(broker, pause_ms, now));
                 (inner.settings, inner.is_open) = (opened.settings.unwrap_or_default(), true);
                 if let Some(ready) = self.ready.take() {
                     log_warning(&self.open.topic, &opened.warning);
@@ -278,10 +232,10 @@ impl WorkStream {
             self.sweep_at = now + SWEEP;
             inner.state.expire(now);
         }
-        let is_lost = match &mut self.line {
+        let is_lost = match &self.line {
             Line::Waiting { .. } => false,
             Line::Connecting(_) => now >= self.begun_at + CONNECT_TIMEOUT,
-            Line::Connected(call) => call.is_lost(now),
+            Line::Connected(call) => call.heartbeat.due(now) == Due::GiveUp,
         };
         if is_lost {
             self.leave_server();
@@ -307,26 +261,23 @@ impl WorkStream {
             Line::Connecting(_) => return self.begun_at + CONNECT_TIMEOUT,
             Line::Connected(call) => &mut **call,
         };
-        let (mut pings, resting) = call.beat(|| !inner.closing && inner.state.is_waiting(), now);
+        let mut pings = call.heartbeat.due(now) == Due::Ping;
+        if pings {
+            call.heartbeat.on_pinged(now);
+        }
         while !call.has_left {
             let flow_at = inner.state.flow_at();
             let is_due = std::mem::take(&mut pings) || flow_at.is_some_and(|at| at <= now);
             let leaves = inner.closing && flow_at.is_none() && inner.state.is_settled();
             if !is_due && !leaves {
-                return flow_at.into_iter().fold(call.next_beat(), Instant::min);
+                return flow_at.into_iter().fold(call.heartbeat.next(), Instant::min);
             }
             let Ok(permit) = call.frames.try_reserve() else { return now + SETTLE_LINGER };
-            let frame = if leaves {
-                Frame::Leave(Leave {})
-            } else {
-                Frame::Flow(Flow { resting, ..inner.state.flow(now) })
-            };
+            let frame =
+                if leaves { Frame::Leave(Leave {}) } else { Frame::Flow(inner.state.flow(now)) };
             permit.send(WorkFrame { frame: Some(frame) });
             call.has_left = leaves;
             call.heartbeat.on_said(now);
-            if let Some(rest) = &mut call.rest {
-                rest.on_said(resting, now);
-            }
         }
         call.heartbeat.next()
     }
@@ -344,7 +295,7 @@ impl WorkStream {
         self.line = Line::Connecting(Box::pin(async move {
             connections.work(first).await.map(|(frames, replies)| {
                 let heartbeat = Heartbeat::new(Interval::new(HEARTBEAT), Instant::now());
-                Box::new(Call { frames, replies, heartbeat, rest: None, has_left: false })
+                Box::new(Call { frames, replies, heartbeat, has_left: false })
             })
         }));
     }

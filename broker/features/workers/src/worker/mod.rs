@@ -297,14 +297,6 @@ impl Worker {
         self.last_number == 0 && self.table.unsettled() == 0
     }
 
-    /// Whether it only waits for jobs, so that nothing is due before [`Self::next_ms`].
-    pub(super) fn is_waiting(&self) -> bool {
-        self.phase == Phase::Working
-            && self.free > 0
-            && self.table.unsettled() == 0
-            && !self.is_stalled()
-    }
-
     /// Applies the subscription's settings, which an owner reports when a feed opens.
     pub(super) fn on_settings(&mut self, policy: DeliveryPolicy) {
         self.is_by_key = policy.kind == DispatchKind::KeyShared;

@@ -131,19 +131,6 @@ impl StreamLiveness {
         self.heard = true;
     }
 
-    /// Records a frame after which the client pauses. It counts as silent as soon as without a pause, but only the last two beats
-    /// until then are checked. Two, because frames may be waiting after a pause of this process.
-    pub fn rest(&mut self, now: Instant) {
-        self.beat_at = self.beat.map(|beat| now + beat * (QUIET_MAX - 1));
-        (self.heard, self.quiet) = (false, QUIET_MAX - 2);
-    }
-
-    /// Records the first frame after such a pause.
-    pub fn end_rest(&mut self, now: Instant) {
-        self.beat_at = self.beat.map(|beat| now + beat);
-        (self.heard, self.quiet) = (false, 0);
-    }
-
     /// The time of the next check; none if nothing will ever be due.
     pub fn next(&self) -> Option<Instant> {
         [self.beat_at, self.go_at, self.leave_at].into_iter().flatten().min()
@@ -262,19 +249,6 @@ mod tests {
                 due.iter().find(|(_, due)| *due == LivenessAction::Silent).expect("found out");
             assert!((last + 3_000..=last + 4_000).contains(at), "{last}: {at}");
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_resting_client_is_found_out_as_soon_as_another_and_needs_no_earlier_check() {
-        let (began, mut life) = life();
-        life.rest(began);
-        assert_eq!(life.next(), Some(began + Duration::from_millis(2_800)));
-        let busy = |_: &mut StreamLiveness, ms: u64| {
-            (ReplyCounts { pushed: ms, taken: ms }, StreamReadState::Listens)
-        };
-        assert_eq!(over(began, &mut life, 0, 3_201, busy), [(3_200, LivenessAction::Silent)]);
-        life.end_rest(began + Duration::from_millis(4_000));
-        assert_eq!(over(began, &mut life, 4_000, 7_201, busy), [(7_200, LivenessAction::Silent)]);
     }
 
     #[tokio::test(start_paused = true)]

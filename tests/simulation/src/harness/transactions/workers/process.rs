@@ -438,10 +438,6 @@ impl Process<'_> {
                 batch,
                 stopping,
                 overdue_handlers: self.state.overdue_handlers(),
-                // Only until its next heartbeat, since no other stream shows it a silent broker.
-                resting: free > 0
-                    && self.state.table.jobs.is_empty()
-                    && now_ms % 4_000 < HEARTBEAT_MS,
                 ..flow
             }));
         }
