@@ -22,7 +22,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use geminga_base::errors::Refusal;
 use geminga_connections::listener::{
-    InboundFrames, OutboxStream, StreamOutbox, first_frame, not_opened,
+    InboundFrames, OutboxStream, StreamOutbox, first_frame, inline, not_opened,
 };
 use geminga_core::{
     Session,
@@ -37,7 +37,7 @@ use geminga_proto::{
     },
 };
 use geminga_subscriptions::Subscriptions;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 pub use self::metrics::WorkerMetrics;
@@ -57,6 +57,8 @@ geminga_runtime::thread_safe! {
         core: SharedContext,
         subscriptions: Arc<Subscriptions>,
         metrics: WorkerMetrics,
+        /// The times of all pings count from here.
+        began: Instant,
     }
 }
 
@@ -67,10 +69,11 @@ impl Workers {
         subscriptions: &Arc<Subscriptions>,
         metrics: WorkerMetrics,
     ) -> Arc<Self> {
-        Arc::new(Self { core: Arc::clone(core), subscriptions: Arc::clone(subscriptions), metrics })
+        let (core, subscriptions) = (Arc::clone(core), Arc::clone(subscriptions));
+        Arc::new(Self { core, subscriptions, metrics, began: Instant::now() })
     }
 
-    /// Opens a worker's stream.
+    /// Opens a worker's stream. It runs in the poll of its replies, so a frame wakes no task but that of its connection.
     ///
     /// # Errors
     /// TOO_MANY_STREAMS. Every other refusal ends the returned stream.
@@ -80,16 +83,18 @@ impl Workers {
         frames: InboundFrames<WorkFrame>,
     ) -> Result<OutboxStream<WorkReply>, Refusal> {
         let (workers, connection) = (Arc::clone(self), session.connection.for_request());
-        session.counted(self.core.serve_stream("work", connection, |connection, outbox| {
-            async move {
+        let (standby, transport) = inline();
+        let replies = self.core.serve_stream("work", connection, |connection, outbox| {
+            let serving = async move {
                 let session = Session::new(&workers.core, connection);
                 let served = serve(&workers, &session, frames, &outbox).boxed();
                 let result = workers.core.until_over(&session.connection, served).await;
                 outbox.finish(result.clone());
                 result
-            }
-            .boxed()
-        }))
+            };
+            standby.run(serving.boxed()).boxed()
+        });
+        Ok(session.counted(replies)?.running(transport))
     }
 }
 

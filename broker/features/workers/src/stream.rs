@@ -76,6 +76,7 @@ impl<'a> WorkStream<'a> {
         feeds: Feeds,
     ) -> Self {
         let began = Instant::now();
+        let ping_at = next_ping(workers.began, session.connection.peer().port(), began);
         Self {
             memory: session.connection.tenant().charge_bytes(ResourcePool::GroupBytes, 0),
             life: workers.core.life(&session.connection, heartbeat_ms(u64::MAX)),
@@ -88,7 +89,7 @@ impl<'a> WorkStream<'a> {
             feeds,
             alarm: Alarm::default(),
             began,
-            ping_at: began + PING_EVERY,
+            ping_at,
             is_opened: false,
             ending: None,
         }
@@ -113,7 +114,7 @@ impl<'a> WorkStream<'a> {
         if let Some(lease_ms) = self.worker.lease_ms.take() {
             self.life.set_heartbeat(heartbeat_ms(lease_ms), now);
         }
-        self.answer_open(now)?;
+        self.answer_open()?;
         self.read_client(context, now);
         if self.ending.is_none() && (self.read_layouts(context)? || self.is_old(now)) {
             self.end(Phase::Moving, Ok(()), now);
@@ -135,7 +136,7 @@ impl<'a> WorkStream<'a> {
         let have_ended = self.ending.is_some() && self.feeds.have_ended(&self.worker);
         let (_, result) = self.ending.take_if(|(by, _)| have_ended || *by <= now)?;
         match self.worker.phase() {
-            Phase::Moving => self.push(Reply::GoAway(GoAway::default()), 0, now),
+            Phase::Moving => self.push(Reply::GoAway(GoAway::default()), 0),
             Phase::Leaving if !have_ended => {
                 let message = "a segment's owner has not confirmed the worker's last frames: its unsettled jobs are redelivered";
                 return Some(Err(Refusal::new(Reason::DeadlineExceeded, message)));
@@ -270,7 +271,7 @@ impl<'a> WorkStream<'a> {
         false
     }
 
-    fn answer_open(&mut self, now: Instant) -> Result<(), Refusal> {
+    fn answer_open(&mut self) -> Result<(), Refusal> {
         if self.is_opened || self.worker.phase() >= Phase::Lost {
             return Ok(());
         }
@@ -285,7 +286,7 @@ impl<'a> WorkStream<'a> {
             self.feeds.float(&mut self.worker);
         }
         if let Some(ConsumeOpened { settings, queue, warning, .. }) = self.feeds.opened.take() {
-            self.push(Reply::Opened(WorkOpened { settings, queue, warning }), 0, now);
+            self.push(Reply::Opened(WorkOpened { settings, queue, warning }), 0);
             self.is_opened = true;
             self.feeds.stop_creating();
         } else if self.worker.now_ms >= 2 * OPENING_MS
@@ -300,23 +301,23 @@ impl<'a> WorkStream<'a> {
     fn send_replies(&mut self, now: Instant) {
         if self.is_opened {
             for (reply, bytes) in take(&mut self.worker.replies) {
-                self.push(reply, bytes, now);
+                self.push(reply, bytes);
             }
         }
         if self.ping_at <= now {
-            self.ping_at = now + PING_EVERY;
+            self.ping_at =
+                next_ping(self.workers.began, self.session.connection.peer().port(), now);
             if self.outbox.is_empty() {
-                self.push(Reply::Ping(Ping::default()), 0, now);
+                self.push(Reply::Ping(Ping::default()), 0);
             }
         }
     }
 
-    fn push(&mut self, reply: Reply, bytes: usize, now: Instant) {
+    fn push(&self, reply: Reply, bytes: usize) {
         let is_jobs = matches!(reply, Reply::Jobs(_));
         let held =
             is_jobs.then(|| self.workers.subscriptions.hold_delivery_bytes(bytes as u64)).flatten();
         self.outbox.push_holding(WorkReply { reply: Some(reply) }, bytes, held.map(Arc::new));
-        self.ping_at = now + PING_EVERY;
     }
 
     fn count(&mut self) {
@@ -352,4 +353,26 @@ impl<'a> WorkStream<'a> {
 /// A client is silent after 3.2 heartbeat intervals.
 fn heartbeat_ms(lease_ms: u64) -> u32 {
     (lease_ms.clamp(SILENCE_MS.0, SILENCE_MS.1) * 5 / 16) as u32
+}
+
+/// The first time of a ping after `now`. It depends on the client's port, so the streams of one connection share a wake-up and a write,
+/// and those of different ones are spread over the second.
+fn next_ping(origin: Instant, port: u16, now: Instant) -> Instant {
+    let every_ms = PING_EVERY.as_millis() as u64;
+    let passed_ms = now.saturating_duration_since(origin).as_millis() as u64;
+    origin + Duration::from_millis(passed_ms + every_ms - (passed_ms + u64::from(port)) % every_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_streams_of_a_connection_are_pinged_together_each_second() {
+        let origin = Instant::now();
+        let at = |ms: u64| origin + Duration::from_millis(ms);
+        let pings = [0, 749, 750, 1_749].map(|ms| next_ping(origin, 40_250, at(ms)));
+        assert_eq!(pings, [750, 750, 1_750, 1_750].map(at));
+        assert_eq!(next_ping(origin, 40_000, origin), at(1_000));
+    }
 }

@@ -1,4 +1,4 @@
-//! Serves one connection with HTTP/1.1 or HTTP/2. Its publish and consume streams run in the connection's task, because they hand
+//! Serves one connection with HTTP/1.1 or HTTP/2. Its publish, consume and work streams run in the connection's task, because they hand
 //! over to it with every message. Any other call may compute for long, and gets a task of its own.
 
 use std::{
