@@ -1,12 +1,15 @@
 //! The limits on a standalone's work that docs/internals/profiles.md states, as far as they need no valgrind.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::{StreamExt, future::join_all};
 use geminga_client::{Batching, Client, Message, Start, topic_name};
 use geminga_proto::v1::{SubscriptionSettings, SubscriptionType};
 use geminga_rocketmq::{SERVICE_NAME, pb};
-use tokio::{task::coop::unconstrained, time::timeout};
+use tokio::{
+    task::coop::unconstrained,
+    time::{Instant, sleep, timeout},
+};
 use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
@@ -96,6 +99,39 @@ async fn a_delayed_message_in_random_order_takes_2_allocations() {
     let allocations = (after - before - (before - first)) / MESSAGES as f64;
     println!("{allocations:.2} allocations");
     assert!(allocations > 0.0 && allocations <= 2.0, "{allocations:.2} allocations");
+}
+
+#[tokio::test]
+async fn a_waiting_worker_takes_half_a_task_poll_a_second() {
+    const WORKERS: u32 = 90;
+    /// The longest sleep of a dispatcher.
+    const PERIOD: Duration = Duration::from_secs(10);
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = Standalone::start(data.path(), 1);
+    server.ok(&["topic", "create", "t", "--segments", "1"]);
+    let polls_a_second = async || {
+        let (before, began) = (metric(&server.metrics(), POLLS), Instant::now());
+        sleep(PERIOD).await;
+        (metric(&server.metrics(), POLLS) - before) / began.elapsed().as_secs_f64()
+    };
+    let without_workers = polls_a_second().await;
+    let client = Client::builder().server(&server.server).build().await.expect("it connects");
+    let mut workers = Vec::new();
+    for name in (0..WORKERS).map(|number| format!("s-{number}")) {
+        workers.push(client.consumer("t", &name).build().await.expect("a consumer"));
+    }
+    let waiting = join_all(workers.iter_mut().map(StreamExt::next));
+    let measured = async {
+        let _while_they_begin_to_wait = polls_a_second().await;
+        polls_a_second().await
+    };
+    let with_workers = tokio::select! {
+        _ = waiting => panic!("nothing was published"),
+        polls = measured => polls,
+    };
+    let each = (with_workers - without_workers) / f64::from(WORKERS);
+    println!("{each:.2} polls a second");
+    assert!(each <= 0.5, "{each:.2} polls a second");
 }
 
 #[tokio::test]

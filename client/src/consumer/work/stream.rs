@@ -1,6 +1,9 @@
 //! The task that owns a worker's stream: it opens it, carries the frames, and resumes at any broker after a break.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use geminga_proto::{
@@ -32,6 +35,8 @@ use crate::{
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
+/// Heartbeats are due at multiples of this, so that those of a process's workers share a write.
+const HEARTBEAT_STEP: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The server keeps started jobs for only 5 s, so pauses stay short.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -277,7 +282,7 @@ impl WorkStream {
                 if leaves { Frame::Leave(Leave {}) } else { Frame::Flow(inner.state.flow(now)) };
             permit.send(WorkFrame { frame: Some(frame) });
             call.has_left = leaves;
-            call.heartbeat.on_said(now);
+            call.heartbeat.on_said(last_step(now));
         }
         call.heartbeat.next()
     }
@@ -351,4 +356,11 @@ fn forget_stream(inner: &mut Inner) {
     inner.state.on_broken(inner.order);
     (inner.is_outdated, inner.is_open) = (false, false);
     inner.assigned.clear();
+}
+
+/// The time, rounded down to a [`HEARTBEAT_STEP`].
+fn last_step(now: Instant) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let beyond = now.saturating_duration_since(*ORIGIN).as_nanos() % HEARTBEAT_STEP.as_nanos();
+    now - Duration::from_nanos(beyond as u64)
 }
