@@ -164,6 +164,11 @@ impl DispatcherTask {
             let message = "an open transaction of a Kafka client commits this subscription's offset; wait for its end, or see: geminga txn ls";
             return Err(Refusal::new(Reason::ConsumerExists, message));
         }
+        if self.commits.is_of_group {
+            // A direct commit may have become durable since this dispatcher started.
+            self.cursor_due = self.now;
+            self.look_at_cursor();
+        }
         self.look_at_outcomes();
         Ok(())
     }
