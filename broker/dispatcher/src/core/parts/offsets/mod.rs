@@ -233,7 +233,7 @@ impl OffsetStates {
             run.0 < run.1
         });
         // An offset that had a state was not deferred.
-        if before.iter().map(|run| run.1 - run.0).sum::<u64>() < end - start {
+        if before.iter().map(|run| run.1 - run.0).sum::<u64>() < end.saturating_sub(start) {
             self.deferred.remove(start, end);
         }
         before.iter().for_each(|run| self.leave(*run));
