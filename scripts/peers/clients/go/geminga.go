@@ -47,11 +47,19 @@ func pipeline[T any](count, depth int, begin func() (T, error), wait func(T) err
 }
 
 func (s gemingaSystem) publish(ctx context.Context, count int, value []byte) error {
-	producer, err := s.client.Producer(ctx, s.topic, nil)
+	return s.publishEach(ctx, nil, count, func(int) geminga.Message { return geminga.Message{Value: value} })
+}
+
+func (s gemingaSystem) publishEach(ctx context.Context, options *geminga.ProducerOptions, count int, message func(int) geminga.Message) error {
+	producer, err := s.client.Producer(ctx, s.topic, options)
 	if err != nil {
 		return err
 	}
-	send := func() (geminga.Pending, error) { return producer.SendAsync(ctx, geminga.Message{Value: value}) }
+	sent := 0
+	send := func() (geminga.Pending, error) {
+		sent++
+		return producer.SendAsync(ctx, message(sent-1))
+	}
 	return pipeline(count, unanswered, send, func(p geminga.Pending) error {
 		_, err := p.Wait(ctx)
 		return err

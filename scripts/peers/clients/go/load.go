@@ -14,12 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// load is a workload of franz-go on many partitions. It consists of steps, of which the first ones are not counted.
+// load is a workload of franz-go on many partitions, or one of native.go. It consists of steps, of which the first ones are not counted.
 type load struct {
 	address, topic, zone           string
 	first, partitions, groups      int
 	size, batch, rate, lead, steps int
-	fetchMiB                       int
+	fetchMiB, consumerCount        int
+	spread                         time.Duration
+	keyless, deletes               bool
 }
 
 // A workload prepares itself, and returns the function that takes a number of steps.
@@ -27,6 +29,7 @@ type workload func(*traffic, context.Context) (func(steps int) error, error)
 
 var workloads = map[string]workload{
 	"steady": (*traffic).steady, "single": (*traffic).single, "fill": (*traffic).fill, "drain": (*traffic).drain,
+	"delayed": (*traffic).delayed, "compressed": (*traffic).compressed, "waiting": (*traffic).waiting,
 	"commit":   func(t *traffic, ctx context.Context) (func(int) error, error) { return t.commit(ctx, 1) },
 	"recommit": func(t *traffic, ctx context.Context) (func(int) error, error) { return t.commit(ctx, 0) },
 }
@@ -39,15 +42,19 @@ func runLoad(args []string) error {
 	flags.IntVar(&l.partitions, "partitions", 100, "partitions of the topic; drain reads this many")
 	flags.IntVar(&l.first, "first", 0, "the first partition that drain reads")
 	flags.IntVar(&l.fetchMiB, "fetch-mib", 1, "the most that drain fetches of a partition at a time; 1 is franz-go's default")
+	flags.DurationVar(&l.spread, "spread", 0, "the time over which drain spreads its messages")
+	flags.BoolVar(&l.keyless, "keyless", false, "steady and single send no keys")
+	flags.BoolVar(&l.deletes, "delete", false, "delete the topic that franz-go wrote at the end")
+	flags.IntVar(&l.consumerCount, "consumers", 1, "consumers of compressed and waiting")
 	flags.IntVar(&l.groups, "groups", 0, "consumer groups")
 	flags.StringVar(&l.zone, "zone", "", "the consumers' zone; with it they also commit every 5 s")
 	flags.IntVar(&l.size, "size", 1024, "bytes of a message")
-	flags.IntVar(&l.batch, "batch", 1, "messages for each partition in a step of fill")
-	flags.IntVar(&l.rate, "rate", 1000, "steps a second of steady")
+	flags.IntVar(&l.batch, "batch", 1, "messages in a step of single, and for each partition in a step of fill")
+	flags.IntVar(&l.rate, "rate", 1000, "steps a second of steady and delayed")
 	flags.IntVar(&l.lead, "lead", 0, "steps that are not counted")
 	flags.IntVar(&l.steps, "steps", 1, "counted steps")
-	if len(args) < 3 || workloads[args[0]] == nil || flags.Parse(args[3:]) != nil || l.size < stampBytes || min(l.partitions, l.rate) < 1 {
-		return errors.New("usage: bench load steady|single|fill|drain|commit|recommit ADDRESS TOPIC [FLAG]...")
+	if len(args) < 3 || workloads[args[0]] == nil || flags.Parse(args[3:]) != nil || l.size < stampBytes || min(l.partitions, l.rate, l.steps) < 1 {
+		return errors.New("usage: bench load steady|single|fill|drain|commit|recommit|delayed|compressed|waiting ADDRESS TOPIC [FLAG]...")
 	}
 	l.address, l.topic = args[1], args[2]
 	limited, stop := context.WithTimeout(context.Background(), 5*time.Minute)
@@ -74,13 +81,9 @@ func (t *traffic) run(ctx context.Context, prepare workload) error {
 	if err := take(t.steps); err != nil {
 		return err
 	}
-	report := map[string]float64{"seconds": time.Since(began).Seconds()}
-	if delays := t.takeDelays(); len(delays) > 0 {
-		slices.Sort(delays)
-		for _, percent := range []int{50, 99} {
-			report[fmt.Sprint("p", percent)] = delays[(len(delays)-1)*percent/100].Seconds() * 1e3
-		}
-	}
+	seconds := time.Since(began).Seconds()
+	report := percentiles(t.takeDelays())
+	report["seconds"] = seconds
 	if err := json.NewEncoder(os.Stdout).Encode(report); err != nil {
 		return err
 	}
@@ -88,23 +91,37 @@ func (t *traffic) run(ctx context.Context, prepare workload) error {
 	return t.leave(ctx)
 }
 
-// steady sends keyed messages at a fixed rate.
+// percentiles are in milliseconds. It sorts the delays.
+func percentiles(delays []time.Duration) map[string]float64 {
+	found := make(map[string]float64)
+	slices.Sort(delays)
+	for name, thousandths := range map[string]int{"p50": 500, "p99": 990, "p999": 999} {
+		if len(delays) > 0 {
+			found[name] = float64(delays[(len(delays)-1)*thousandths/1000]) / float64(time.Millisecond)
+		}
+	}
+	return found
+}
+
+// steady sends messages at a fixed rate.
 func (t *traffic) steady(ctx context.Context) (func(int) error, error) {
 	return func(steps int) error {
 		began := time.Now()
 		for step := range steps {
 			due := began.Add(time.Second * time.Duration(step) / time.Duration(t.rate))
 			time.Sleep(time.Until(due))
-			t.sendKeyed(ctx, due)
+			t.sendNext(ctx, due)
 		}
 		return t.finish(ctx)
 	}, t.open(ctx, kgo.ProducerLinger(time.Millisecond))
 }
 
-// single sends a keyed message when every group has the one before it.
+// single sends the messages of a step when every group has those before them.
 func (t *traffic) single(ctx context.Context) (func(int) error, error) {
 	return repeated(func() error {
-		t.sendKeyed(ctx, time.Now())
+		for range t.batch {
+			t.sendNext(ctx, time.Now())
+		}
 		return t.finish(ctx)
 	}), t.open(ctx, kgo.ManualFlushing())
 }
@@ -126,9 +143,10 @@ func (t *traffic) drain(ctx context.Context) (func(int) error, error) {
 	return func(messages int) error {
 		client, err := t.connect(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.topic: starts}),
 			kgo.FetchMaxPartitionBytes(int32(t.fetchMiB)<<20))
-		for messages > 0 && err == nil {
+		for began, seen := time.Now(), 0; seen < messages && err == nil; {
+			time.Sleep(time.Until(began.Add(t.spread / time.Duration(messages) * time.Duration(seen))))
 			fetches := client.PollFetches(ctx)
-			messages, err = messages-fetches.NumRecords(), fetches.Err()
+			seen, err = seen+fetches.NumRecords(), fetches.Err()
 		}
 		return err
 	}, nil

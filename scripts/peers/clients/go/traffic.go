@@ -19,6 +19,8 @@ import (
 // A value begins with the time at which it was due.
 const stampBytes = 8
 
+func dueTime(value []byte) time.Time { return time.Unix(0, int64(binary.LittleEndian.Uint64(value))) }
+
 // traffic has the producer and the consumer groups of a load. A later run may use the same topic and groups.
 type traffic struct {
 	load
@@ -27,7 +29,7 @@ type traffic struct {
 	producer  *kgo.Client
 	consumers []*kgo.Client
 	noise     *rand.ChaCha8
-	keys      int
+	sent      int
 	// The deliveries that have not happened yet, and a signal that they were none.
 	owed   atomic.Int64
 	paid   chan struct{}
@@ -93,16 +95,20 @@ func (t *traffic) receive(ctx context.Context, consumer *kgo.Client) {
 		now := time.Now()
 		delays = delays[:0]
 		for record := range fetches.RecordsAll() {
-			if due := time.Unix(0, int64(binary.LittleEndian.Uint64(record.Value))); due.After(t.began) {
+			if due := dueTime(record.Value); due.After(t.began) {
 				delays = append(delays, now.Sub(due))
 			}
 		}
 		t.noteDelays(delays...)
-		if t.owed.Add(-int64(len(delays))) <= 0 {
-			select {
-			case t.paid <- struct{}{}:
-			default:
-			}
+		t.noteDeliveries(len(delays))
+	}
+}
+
+func (t *traffic) noteDeliveries(count int) {
+	if t.owed.Add(-int64(count)) <= 0 {
+		select {
+		case t.paid <- struct{}{}:
+		default:
 		}
 	}
 }
@@ -119,11 +125,20 @@ func (t *traffic) send(ctx context.Context, record *kgo.Record, due time.Time) {
 	})
 }
 
-// sendKeyed places a new key by its CRC-32, as librdkafka does.
-func (t *traffic) sendKeyed(ctx context.Context, due time.Time) {
-	t.keys++
-	key := fmt.Append(nil, t.keys)
-	t.send(ctx, &kgo.Record{Key: key, Partition: int32(crc32.ChecksumIEEE(key) % uint32(t.partitions))}, due)
+// sendNext places a new key by its CRC-32, as librdkafka does.
+func (t *traffic) sendNext(ctx context.Context, due time.Time) {
+	record := &kgo.Record{Partition: t.stickyPartition(t.sent)}
+	t.sent++
+	if !t.keyless {
+		record.Key = fmt.Append(nil, t.sent)
+		record.Partition = int32(crc32.ChecksumIEEE(record.Key) % uint32(t.partitions))
+	}
+	t.send(ctx, record, due)
+}
+
+// stickyPartition places messages without keys: another partition after 64 KiB, as with franz-go's default.
+func (l *load) stickyPartition(sent int) int32 {
+	return int32(sent * l.size / (64 << 10) % l.partitions)
 }
 
 // produceToAll stores so many messages on each partition, and returns them: the first of each partition, then the second, and so on.
@@ -144,7 +159,13 @@ func (t *traffic) sendToAll(ctx context.Context, each int) ([]*kgo.Record, error
 
 // finish waits until all messages are stored, and every group has them.
 func (t *traffic) finish(ctx context.Context) error {
-	err := t.producer.Flush(ctx)
+	if err := t.producer.Flush(ctx); err != nil {
+		return err
+	}
+	return t.awaitDeliveries(ctx)
+}
+
+func (t *traffic) awaitDeliveries(ctx context.Context) (err error) {
 	for err == nil && t.owed.Load() > 0 {
 		select {
 		case <-t.paid:
@@ -168,7 +189,19 @@ func (t *traffic) leave(ctx context.Context) error {
 	for _, consumer := range t.consumers {
 		err = errors.Join(err, consumer.LeaveGroupContext(ctx))
 	}
-	return err
+	if err != nil || !t.deletes || t.producer == nil {
+		return err
+	}
+	for _, consumer := range t.consumers {
+		consumer.Close()
+	}
+	request := kmsg.NewPtrDeleteTopicsRequest()
+	request.TopicNames, request.Topics = []string{t.topic}, []kmsg.DeleteTopicsRequestTopic{{Topic: &t.topic}}
+	reply, err := request.RequestWith(ctx, t.producer)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(reply.Topics[0].ErrorCode)
 }
 
 func (t *traffic) noteDelays(delays ...time.Duration) {
