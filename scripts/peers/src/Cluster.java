@@ -11,11 +11,19 @@ import java.util.Map;
 /** The processes of one system, in zones; closing removes them. Clients are in the first zone. */
 final class Cluster implements AutoCloseable {
     static final int ZONES = 3;
+    static final String ALLOCATIONS = "process_allocations_total";
 
     enum Role { ETCD, BOOKIE, BROKER, PEER }
 
     /** Without metrics, `health` is 0. */
     record Node(Role role, int zone, int health, Server server) {}
+
+    /** Bytes that processes have read from block devices, and written to them. */
+    record Traffic(double read, double written) {
+        Traffic since(Traffic then) {
+            return new Traffic(read - then.read, written - then.written);
+        }
+    }
 
     final List<Node> nodes = new ArrayList<>();
     /** The listeners of the first broker. */
@@ -44,6 +52,23 @@ final class Cluster implements AutoCloseable {
         return nodes.stream().filter(node -> node.role() == role).map(Node::server).toList();
     }
 
+    /** The servers that keep the messages. */
+    List<Server> stores() {
+        return nodes.stream().filter(node -> node.role() == Role.BOOKIE || node.role() == Role.PEER).map(Node::server).toList();
+    }
+
+    /** The stores' own counts, so other users of the disk do not disturb them. */
+    Traffic traffic() throws IOException {
+        Map<String, Double> sums = new HashMap<>();
+        for (Server store : stores()) {
+            for (String line : Files.readAllLines(Path.of("/proc/" + store.pid(), "io"))) {
+                String[] fields = line.split(": ");
+                sums.merge(fields[0], Double.valueOf(fields[1]), Double::sum);
+            }
+        }
+        return new Traffic(sums.get("read_bytes"), sums.get("write_bytes"));
+    }
+
     /** Of all processes, without the JIT compiler of a peer. */
     double cpuMicros() {
         double all = nodes.stream().mapToDouble(node -> node.server().cpuMicros()).sum();
@@ -69,11 +94,16 @@ final class Cluster implements AutoCloseable {
         return micros;
     }
 
-    /** The sums over Geminga's brokers and over labels, by names without `geminga_`. */
+    /** Those of Geminga's brokers. */
     Map<String, Double> metrics() throws IOException {
+        return metrics(Role.BROKER);
+    }
+
+    /** The sums over nodes and labels, by names without `geminga_`. */
+    Map<String, Double> metrics(Role role) throws IOException {
         Map<String, Double> sums = new HashMap<>();
         for (Node node : nodes) {
-            if (node.role() != Role.BROKER) continue;
+            if (node.role() != role) continue;
             Server.get(node.health(), "/metrics").lines().filter(line -> line.startsWith("geminga_")).forEach(line -> sums.merge(
                 line.split("[{ ]", 2)[0].substring("geminga_".length()), Double.valueOf(line.substring(line.lastIndexOf(' '))), Double::sum));
         }
@@ -89,10 +119,9 @@ final class Cluster implements AutoCloseable {
 
     /** Takes the data files out of the page cache. Kafka's indexes stay: it has them mapped. */
     void emptyPageCache() throws Exception {
-        Machine.output(Machine.command("sync", "--file-system", Machine.WORK));
-        for (Node node : nodes) {
-            if (node.role() != Role.BOOKIE && node.role() != Role.PEER) continue;
-            Machine.output(Machine.command("find", node.server().directory, "-ignore_readdir_race", "-type", "f", "-size", "+4k", "!", "-name", "*.index",
+        Machine.sync();
+        for (Server store : stores()) {
+            Machine.output(Machine.command("find", store.directory, "-ignore_readdir_race", "-type", "f", "-size", "+4k", "!", "-name", "*.index",
                 "!", "-name", "*.timeindex", "-exec", "dd", "if={}", "iflag=nocache", "count=0", ";"));
         }
     }

@@ -1,5 +1,4 @@
 import java.util.ArrayList;
-import java.util.EnumMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -7,9 +6,8 @@ import java.util.Set;
 
 /** The rows with three copies and many partitions. The clusters of Geminga and Kafka stay up from row to row. */
 final class ClusterRows {
-    private static final int PARTITIONS = 100;
-    /** In rows that go step by step: the steps for each second of `--seconds` or `--warmup`. */
-    private static final int STEPS = 75;
+    private static final int PARTITIONS = Workloads.PARTITIONS;
+    private static final int STEPS = Workloads.STEPS;
 
     /** A run on either cluster, whose first `lead` seconds are not counted. */
     private interface Work {
@@ -18,13 +16,16 @@ final class ClusterRows {
 
     private final Options options;
     private final Rounds rounds;
+    private final Workloads workloads;
     private Cluster ours;
     private Cluster kafka;
     private boolean isWarm;
+    private RateRows rates;
 
     ClusterRows(Options options, Rounds rounds) {
         this.options = options;
         this.rounds = rounds;
+        workloads = new Workloads(options);
     }
 
     private void start() throws Exception {
@@ -33,6 +34,7 @@ final class ClusterRows {
         ours = new Cluster();
         Kafka.startCluster(kafka);
         new GemingaNodes(options.executable(), ours, Map.of()).start();
+        rates = new RateRows(options, rounds, kafka, ours);
     }
 
     void stop() {
@@ -55,25 +57,34 @@ final class ClusterRows {
 
     List<Report.Ratio> keyed() throws Exception {
         return besideKafka("keyed, 100 partitions, " + Rounds.text(options.keyedRate()) + " msg/s",
-            List.of(Figure.RATE, Figure.CPU, Figure.P99, Figure.CROSS_ZONE), options.warmup(),
-            steady("keyed", "--groups 1", options.keyedRate(), Steady.VALUE_BYTES));
+            List.of(Figure.RATE, Figure.CPU, Figure.P99, Figure.CROSS_ZONE), options.warmup(), workloads::keyed);
     }
 
     List<Report.Ratio> fanout() throws Exception {
         return besideKafka("ten groups that name their zone", List.of(Figure.CROSS_ZONE, Figure.P99), options.warmup() / 2,
-            steady("fanout", "--groups 10 --partitions 6", 300, 16 << 10));
+            (cluster, lead) -> workloads.steady(cluster, lead, "fanout", "--groups 10 --partitions 6", 300, 16 << 10));
     }
 
-    private Work steady(String topic, String flags, int rate, int bytes) {
-        int messages = rate * 2 * options.seconds();
-        return (cluster, lead) -> {
-            Load.Cost cost = Load.measure(cluster, "steady", topic,
-                "%s --zone %s --rate %d --size %d --lead %d --steps %d".formatted(flags, Cluster.zone(0), rate, bytes, rate * lead, messages));
-            Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.P50, cost.times().p50(),
-                Figure.P99, cost.times().p99(), Figure.CPU, cost.cpuMicros() / messages, Figure.CROSS_ZONE, cost.crossZoneBytes() / messages / bytes));
-            if (cluster == ours) result.put(Figure.BATCH, messages / cost.metrics().get("managed_ledger_appends_total"));
-            return result;
-        };
+    RateRows rates() throws Exception {
+        startWarm();
+        return rates;
+    }
+
+    List<Report.Ratio> throttled() throws Exception {
+        DiskLimit limit = DiskLimit.of(options);
+        startWarm();
+        try {
+            return new ThrottledRow(options, rounds, limit).run(kafka, ours);
+        } finally {
+            stop();
+        }
+    }
+
+    /** For the rows whose own load would fill the disk during a warm-up. */
+    private void startWarm() throws Exception {
+        start();
+        if (!isWarm) workloads.keyed(kafka, 3 * options.warmup());
+        isWarm = true;
     }
 
     List<Report.Ratio> commits() throws Exception {
@@ -84,17 +95,7 @@ final class ClusterRows {
     }
 
     private Work committing(String workload) {
-        int commits = STEPS * options.seconds();
-        Map<Figure, String> counts = Map.of(Figure.ENTRIES, "managed_ledger_settle_entries_total", Figure.CALLS, "broker_owner_calls_total",
-            Figure.ALLOCATIONS, "process_allocations_total");
-        return (cluster, lead) -> {
-            Load.Cost cost = Load.measure(cluster, workload, "commits", "--size 8 --lead %d --steps %d".formatted(STEPS * lead, commits));
-            Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.COMMIT_CPU, cost.cpuMicros() / 1e3 / commits, Figure.COMMIT_P50, cost.times().p50()));
-            counts.forEach((figure, name) -> {
-                if (cost.metrics().containsKey(name)) result.put(figure, cost.metrics().get(name) / commits);
-            });
-            return result;
-        };
+        return (cluster, lead) -> workloads.commits(cluster, lead, workload);
     }
 
     List<Report.Ratio> sparse() throws Exception {
@@ -115,25 +116,21 @@ final class ClusterRows {
     List<Report.Ratio> backlog() throws Exception {
         start();
         List<Integer> batches = List.of(1, 16);
-        for (int batch : batches) fill(ours, batch);
+        for (int batch : batches) workloads.fill(ours, batch);
         long written = System.nanoTime();
-        for (int batch : batches) fill(kafka, batch);
+        for (int batch : batches) workloads.fill(kafka, batch);
         do {
-            for (int batch : batches) drain(kafka, batch, 0, PARTITIONS);
+            for (int batch : batches) workloads.drain(kafka, batch, 0, PARTITIONS);
         } while (Machine.secondsSince(written) < options.rest());
         ours.awaitEmptyBrokerCaches();
         List<Report.Ratio> ratios = new ArrayList<>();
         for (int batch : batches) {
             String title = "backlog, batches of " + batch + " KiB, ";
             ratios.addAll(besideKafka(title + "1 of 100 partitions", List.of(Figure.DEVICE_READ, Figure.DEVICE_READS), 0, fromDisk(batch, 0, 1)));
-            ratios.addAll(besideKafka(title + "the other 99", List.of(Figure.RATE, Figure.DEVICE_READ, Figure.DEVICE_READS), 0,
+            ratios.addAll(besideKafka(title + "the other 99", List.of(Figure.RATE, Figure.CPU, Figure.DEVICE_READ, Figure.DEVICE_READS), 0,
                 fromDisk(batch, 1, PARTITIONS - 1)));
         }
         return ratios;
-    }
-
-    private void fill(Cluster cluster, int batch) throws Exception {
-        Load.measure(cluster, "fill", "backlog-" + batch, "--batch %d --steps %d".formatted(batch, (options.partitionKib() + batch - 1) / batch));
     }
 
     private Work fromDisk(int batch, int first, int partitions) {
@@ -141,19 +138,8 @@ final class ClusterRows {
         return (cluster, lead) -> {
             if (!haveRead.add(cluster)) cluster.awaitEmptyBrokerCaches();
             cluster.emptyPageCache();
-            return drain(cluster, batch, first, partitions);
+            return workloads.drain(cluster, batch, first, partitions);
         };
-    }
-
-    private Map<Figure, Double> drain(Cluster cluster, int batch, int first, int partitions) throws Exception {
-        int messages = partitions * options.partitionKib();
-        double bytes = (double) messages * Steady.VALUE_BYTES;
-        Load.Cost cost = Load.measure(cluster, "drain", "backlog-" + batch, "--first %d --partitions %d --steps %d".formatted(first, partitions, messages));
-        Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.RATE, messages / cost.times().seconds(),
-            Figure.DEVICE_READ, cost.device().readBytes() / bytes, Figure.DEVICE_READS, cost.device().reads() / bytes * (1 << 20)));
-        // One partition is read within a few ticks of the CPU clock.
-        if (partitions > 1) result.put(Figure.CPU, cost.cpuMicros() / messages);
-        return result;
     }
 
     /** Pulsar's three bookies share the JVM of its one broker, so Geminga has one broker too. */

@@ -4,6 +4,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 
 /** The rows. A peer and its client, which is this JVM, stay up through the rounds of a row, so that their code stays compiled. */
 final class Compare {
@@ -51,6 +52,7 @@ final class Compare {
             return 2;
         }
         System.out.printf("%d cores, Java %s, medians of %d rounds%n", Runtime.getRuntime().availableProcessors(), Runtime.version(), options.rounds());
+        if (options.against().isPresent()) return new Regressions(options).run();
         Compare compare = new Compare(options);
         int status = 0;
         for (String row : options.rows()) {
@@ -72,13 +74,16 @@ final class Compare {
 
     private List<Report.Ratio> measure(String row) throws Exception {
         if (!List.of("cpu", "publish").contains(row)) stopPulsar();
-        if (!List.of("keyed", "fanout", "commits", "backlog", "sparse").contains(row)) clusters.stop();
+        if (!List.of("keyed", "fanout", "highest", "half-rate", "commits", "backlog", "sparse", "throttled").contains(row)) clusters.stop();
         return switch (row) {
             case "keyed" -> clusters.keyed();
             case "fanout" -> clusters.fanout();
+            case "highest" -> clusters.rates().highest();
+            case "half-rate" -> clusters.rates().halfRate();
             case "commits" -> clusters.commits();
             case "backlog" -> clusters.backlog();
             case "sparse" -> clusters.sparse();
+            case "throttled" -> clusters.throttled();
             case "cluster-pulsar" -> clusters.besidePulsar();
             case "large-batches" -> new StorageRows(options, rounds).largeBatches();
             case "small-syncs" -> new StorageRows(options, rounds).smallSyncs();
@@ -90,6 +95,7 @@ final class Compare {
             case "latency-tmpfs" -> latency(Machine.MEMORY, false);
             case "topics" -> topics();
             case "cpu" -> cpu();
+            case "delayed" -> delayed();
             case "transactions" -> new TransactionsRow(options, geminga, rounds).run();
             default -> {
                 if (row.equals("kafka")) new KafkaRow(options, geminga, rounds).run();
@@ -152,8 +158,9 @@ final class Compare {
             // NATS syncs each message by itself and falls behind, so one second of load takes it many. A longer run would only add queueing.
             Steady theirs = syncs ? new Steady(1, options.rate(), 0, 1) : load;
             nats.steady(syncs ? new Steady(1, (options.rate() + 9) / 10, 0, 1) : new Steady(1, options.rate(), 0, options.warmup()));
-            Rounds.Entrant peer = new Rounds.Entrant(nats.name + (syncs ? ", sync_interval: always" : " as it ships, on tmpfs"), () -> nats.steady(theirs));
-            Rounds.Entrant ours = ours(parent, load.asBench());
+            Rounds.Entrant peer = new Rounds.Entrant(nats.name + (syncs ? ", sync_interval: always" : " as it ships, on tmpfs"),
+                () -> SyncLoop.beside(parent, () -> nats.steady(theirs)));
+            Rounds.Entrant ours = new Rounds.Entrant(geminga.name(), () -> geminga.benchBesideSyncs(parent, load.asBench()));
             String work = Rounds.text(options.rate()) + " msg/s on " + (syncs ? "the disk" : "tmpfs");
             rounds.run(work, peer, ours);
             return List.of(Report.Ratio.of(work, Figure.RATE, ours, peer), Report.Ratio.of(work, Figure.P50, ours, peer),
@@ -162,7 +169,8 @@ final class Compare {
     }
 
     private List<Report.Ratio> topics() throws Exception {
-        Rounds.Entrant ours = ours(Machine.WORK, new Steady(options.topics(), TOPIC_RATE, LEAD, options.seconds()).asBench());
+        Steady load = new Steady(options.topics(), TOPIC_RATE, LEAD, options.seconds());
+        Rounds.Entrant ours = new Rounds.Entrant(geminga.name(), () -> geminga.benchBesideSyncs(Machine.WORK, load.asBench()));
         String work = manyTopics(options.topics());
         rounds.run(work, ours);
         return List.of(new Report.Ratio(work, Figure.RATE, "the offered rate", ours.middle(Figure.RATE), options.topics() * TOPIC_RATE),
@@ -179,6 +187,17 @@ final class Compare {
         String work = manyTopics(options.cpuTopics());
         rounds.run(work, peer, ours);
         return List.of(Report.Ratio.of(work, Figure.CPU, ours, peer));
+    }
+
+    /** Kafka has no delayed messages. The memory limit decides how many of them have timers. */
+    private List<Report.Ratio> delayed() throws Exception {
+        List<Report.Ratio> ratios = new ArrayList<>();
+        for (String memory : List.of("256MiB", "4GiB")) {
+            SdkWorkloads sdk = new SdkWorkloads(options.executable(), Map.of("GEMINGA_MEMORY_LIMIT_BYTES", memory));
+            ratios.addAll(rounds.ratios(Rounds.text(options.delayedRate()) + " delayed msg/s in random order, " + memory,
+                List.of(Figure.P99, Figure.CPU), new Rounds.Entrant("geminga, 1 bookie", () -> sdk.delayed(options.delayedRate()))));
+        }
+        return ratios;
     }
 
     private static String manyTopics(int topics) {

@@ -7,13 +7,17 @@ import java.util.Arrays;
 record Device(double reads, double readBytes, double writtenBytes, double flushes) {
     private static final int SECTOR = 512;
 
-    static Device now() throws IOException {
+    /** Its directory in /sys. */
+    static Path directory() throws IOException {
         long id = (Long) Files.getAttribute(Machine.WORK, "unix:dev");
         Path device = Path.of("/sys/dev/block", (id >> 8 & 0xfff) + ":" + (id & 0xff | id >> 12 & 0xfff00));
         if (!Files.exists(device)) throw new IOException(Machine.WORK + " is on no block device; set TMPDIR to a directory on ext4 or XFS");
-        // A partition counts no flushes.
-        if (Files.exists(device.resolve("partition"))) device = device.toRealPath().getParent();
-        double[] fields = Arrays.stream(Files.readString(device.resolve("stat")).strip().split(" +")).mapToDouble(Double::parseDouble).toArray();
+        // A partition counts no flushes, and takes no limit.
+        return Files.exists(device.resolve("partition")) ? device.toRealPath().getParent() : device;
+    }
+
+    static Device now() throws IOException {
+        double[] fields = Arrays.stream(Files.readString(directory().resolve("stat")).strip().split(" +")).mapToDouble(Double::parseDouble).toArray();
         return new Device(fields[0], fields[2] * SECTOR, fields[6] * SECTOR, fields[15]);
     }
 

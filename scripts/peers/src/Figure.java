@@ -3,6 +3,7 @@ enum Figure {
     RATE("msg/s", "messages_per_second"),
     P50("end to end p50, ms", "end_to_end_ms.p50"),
     P99("end to end p99, ms", "end_to_end_ms.p99"),
+    P999("end to end p99.9, ms", null),
     CPU("server CPU, us a message", "server_cpu_seconds_per_million"),
     CONFIRM_P99("confirm p99, ms", null),
     COMMITS("commits/s", null),
@@ -20,18 +21,28 @@ enum Figure {
     ENTRIES("entries a commit", null),
     CALLS("calls between brokers a commit", null),
     ALLOCATIONS("brokers' allocations a commit", null),
+    BATCH_ALLOCATIONS("brokers' allocations a batch", null),
+    BROKER_ENTRY_ALLOCATIONS("brokers' allocations an entry", null),
+    BOOKIE_ENTRY_ALLOCATIONS("bookies' allocations an entry", null),
+    MESSAGE_ALLOCATIONS("allocations a message", null),
+    POLLS("task polls a second for each worker", null),
+    SENT_BYTES("bytes sent a message", null),
     BATCH("messages a batch", null),
     CROSS_ZONE("cross-zone bytes per byte", null),
     CLIENT_BYTES("bytes to and from clients", null),
     DEVICE_READ("device bytes read per byte", null),
     DEVICE_READS("device reads per MiB", null),
     DEVICE_WRITTEN("device bytes written per byte of a copy", null),
+    COPY_READ("device bytes read per byte of a copy", null),
+    UNSORTED("growth of unsorted bytes per byte of a copy", null),
     FLUSHES("flushes a sync", null),
     SYNC_BYTES("device bytes a sync", null),
     GETS("requests per MiB", null),
     GETS_AT_ONCE("most requests in flight", null),
     BROKER_INSTRUCTIONS("broker's instructions", null),
-    BOOKIE_INSTRUCTIONS("a bookie's instructions", null);
+    BOOKIE_INSTRUCTIONS("a bookie's instructions", null),
+    LONGEST_SYNC("longest bare sync, ms", null),
+    LATEST_WAKE("latest wake-up, ms", null);
 
     final String heading;
     final String field;
@@ -39,5 +50,12 @@ enum Figure {
     Figure(String heading, String field) {
         this.heading = heading;
         this.field = field;
+    }
+
+    boolean isBetterHigh() {
+        return switch (this) {
+            case RATE, COMMITS, PUBLISHED, CONSUMED, PRODUCED, FETCHED -> true;
+            default -> false;
+        };
     }
 }

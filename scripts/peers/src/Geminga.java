@@ -22,15 +22,27 @@ record Geminga(Path executable, int bookies) {
     Map<Figure, Double> bench(Path parent, String workload) throws Exception {
         try (Server server = new Server(parent)) {
             int health = Machine.freePort();
-            String address = start(server, health, Map.of());
-            JsonElement report = json("bench %s --keep --server http://%s --metrics 127.0.0.1:%d".formatted(workload, address, health));
-            Map<Figure, Double> result = new EnumMap<>(Figure.class);
-            for (Figure figure : Figure.values()) {
-                if (figure.field != null) number(report, figure.field).ifPresent(value -> result.put(figure, value));
-            }
-            if (!result.containsKey(Figure.CPU)) throw new IOException("the server's metrics did not answer in time: " + report);
-            return result;
+            return bench(start(server, health, Map.of()), health, workload);
         }
+    }
+
+    /** For a workload that measures latency. */
+    Map<Figure, Double> benchBesideSyncs(Path parent, String workload) throws Exception {
+        try (Server server = new Server(parent)) {
+            int health = Machine.freePort();
+            String address = start(server, health, Map.of());
+            return SyncLoop.beside(parent, () -> bench(address, health, workload));
+        }
+    }
+
+    private Map<Figure, Double> bench(String address, int health, String workload) throws Exception {
+        JsonElement report = json("bench %s --keep --server http://%s --metrics 127.0.0.1:%d".formatted(workload, address, health));
+        Map<Figure, Double> result = new EnumMap<>(Figure.class);
+        for (Figure figure : Figure.values()) {
+            if (figure.field != null) number(report, figure.field).ifPresent(value -> result.put(figure, value));
+        }
+        if (!result.containsKey(Figure.CPU)) throw new IOException("the server's metrics did not answer in time: " + report);
+        return result;
     }
 
     Map<Figure, Double> serve(Clients clients, String system) throws Exception {

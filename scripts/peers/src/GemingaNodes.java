@@ -56,6 +56,7 @@ record GemingaNodes(Path executable, Cluster cluster, Map<String, String> enviro
     private void launch(Cluster.Role role, int zone, List<String> wrapper, String line) throws Exception {
         int health = Machine.freePort();
         ProcessBuilder command = command(zone == 0 ? wrapper : List.of(), line + " 127.0.0.1:" + health);
+        command.environment().put("GEMINGA_ROCKETMQ_LISTEN", "off"); // earlier releases lack the flag
         command.environment().putAll(environment);
         cluster.add(role, zone, health).start(command, () -> true);
     }

@@ -55,7 +55,7 @@ final class Kafka {
                 "log.dirs=" + node.directory.resolve("data"), "listeners=PLAINTEXT://" + listener, "controller.listener.names=QUORUM",
                 "controller.quorum.voters=0@" + controller, "default.replication.factor=3", "min.insync.replicas=2",
                 "broker.rack=" + Cluster.zone(zone), "replica.selector.class=" + RackAwareReplicaSelector.class.getName(),
-                "offsets.topic.num.partitions=" + Cluster.ZONES, "group.initial.rebalance.delay.ms=0",
+                "offsets.topic.num.partitions=" + Cluster.ZONES, "group.initial.rebalance.delay.ms=0", "log.segment.delete.delay.ms=1000",
                 "broker.session.timeout.ms=" + Machine.TIMEOUT * 1000, "initial.broker.registration.timeout.ms=" + Machine.TIMEOUT * 1000));
         }
         for (Server node : cluster.servers(Cluster.Role.PEER)) node.await(() -> node.wrote(STARTED));

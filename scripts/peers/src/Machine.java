@@ -75,9 +75,13 @@ final class Machine {
         }
     }
 
+    static void sync() throws IOException, InterruptedException {
+        output(command("sync", "--file-system", WORK));
+    }
+
     /** Lets what the last run left to disk and CPU end; false if a quarter of a core is still in use after 3 s. */
     static boolean settle() throws IOException, InterruptedException {
-        output(command("sync", "--file-system", WORK));
+        sync();
         for (int look = 0; look < 10; look++) {
             double before = busySeconds();
             Thread.sleep(300);

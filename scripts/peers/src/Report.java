@@ -33,7 +33,7 @@ record Report(Path directory) {
 
         /** Above 1 where Geminga is better. */
         double advantage() {
-            return figure == Figure.RATE || figure == Figure.COMMITS ? ours / theirs : theirs / ours;
+            return figure.isBetterHigh() ? ours / theirs : theirs / ours;
         }
     }
 

@@ -34,13 +34,30 @@ record Rounds(int count, Geminga geminga) {
                 if (!Machine.settle()) disturbed++;
                 Map<Figure, Double> result = entrant.run().call();
                 entrant.results().add(result);
-                List<String> figures = result.keySet().stream().sorted().map(f -> f.heading + " " + text(result.get(f))).toList();
-                System.err.printf("round %d, %s: %s%n", round + 1, entrant.name(), String.join("; ", figures));
+                System.err.printf("round %d, %s: %s%n", round + 1, entrant.name(), describe(result));
             }
         }
         print(title, entrants);
         System.out.printf("%nAppend and sync of 4 KiB: p50 %s ms, p99 %s ms. Runs that began on a busy machine: %d of %d.%n",
             text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, count * entrants.length);
+        for (Entrant entrant : entrants) explainStalls(entrant.name(), entrant.results());
+    }
+
+    static String describe(Map<Figure, Double> result) {
+        return String.join("; ", result.keySet().stream().sorted().map(figure -> figure.heading + " " + text(result.get(figure))).toList());
+    }
+
+    /** Names the rounds whose p99 stands out, which a median hides. */
+    static void explainStalls(String name, List<Map<Figure, Double>> results) {
+        if (!results.getFirst().containsKey(Figure.LONGEST_SYNC)) return;
+        double best = results.stream().mapToDouble(result -> result.get(Figure.P99)).min().orElseThrow();
+        for (int round = 1; round <= results.size(); round++) {
+            Map<Figure, Double> result = results.get(round - 1);
+            double p99 = result.get(Figure.P99);
+            String run = "%s, round %d: p99 %s ms; longest bare sync %s ms".formatted(name, round, text(p99), text(result.get(Figure.LONGEST_SYNC)));
+            Stall.of(p99, best, result.get(Figure.LONGEST_SYNC), result.get(Figure.LATEST_WAKE))
+                .ifPresent(stall -> System.out.println(run + ". Probably " + stall.explanation + "."));
+        }
     }
 
     /** As `run`, where the last entrant is Geminga. Returns these of its results, each beside the peer's if there is one. */
@@ -73,7 +90,7 @@ record Rounds(int count, Geminga geminga) {
         System.out.println(table);
     }
 
-    private static double median(Stream<Double> values) {
+    static double median(Stream<Double> values) {
         List<Double> sorted = values.sorted().toList();
         return (sorted.get((sorted.size() - 1) / 2) + sorted.get(sorted.size() / 2)) / 2;
     }

@@ -27,7 +27,7 @@ record Sockets(Map<List<String>, Sockets.End> ends) {
         return new Sockets(ends);
     }
 
-    /** The bytes in both directions of the connections whose two ends pass the test. */
+    /** The bytes that sockets have received. The test gets the receiving end, and the other one. */
     double bytesSince(Sockets then, BiPredicate<End, End> counts) {
         double bytes = 0;
         for (List<String> ports : ends.keySet()) {
