@@ -186,7 +186,7 @@ ledgers: {}
 #   pulsar: {enabled: true}    on port 6650, with one address for all brokers (docs/clients/pulsar.md)
 #   amqp: {enabled: true}    on port 5672, for RabbitMQ clients; `namespace` is the virtual host / (docs/clients/amqp.md)
 #   amqp: {enabled: true, management: true}    with port 15672, which is the default for a ClusterIP Service
-#   rocketmq: {enabled: true}    on port 9876, name server and broker for remoting clients; `advertise` as for Kafka (docs/clients/rocketmq-remoting.md)
+#   rocketmq: {enabled: true}    on port 9876, name server and broker for remoting clients; `advertise` as for Kafka (docs/clients/rocketmq.md)
 #   grpc: {service: {type: LoadBalancer}}    always on, on port 8650; only `service` can be set
 # `port` defaults to the protocol's usual port, Kafka's `namespace` (of short topic names) to public/default, `service.type` to ClusterIP.
 # `service` also takes loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy and nodePort.

@@ -145,7 +145,8 @@ def lite_messages_and_pull_calls_are_refused(test: Test) -> None:
 @scenario("standalone", "reference", group=None, is_long=True)
 def the_example_of_the_manual_runs(test: Test) -> None:
     language = test.library.language
-    [code] = re.findall(f"```{language}\n(.*?)```", (HERE / "../../docs/clients/rocketmq.md").read_text(), re.DOTALL)
+    page = (HERE / "../../docs/clients/rocketmq.md").read_text().partition("## Remoting clients")[0]
+    [code] = re.findall(f"```{language}\n(.*?)```", page, re.DOTALL)
     assert code.count('"localhost:8650"') == 1
     program = test.library.directory / {"java": "Example.java", "python": "example.py"}[language]
     program.write_text(code.replace("localhost:8650", test.server.endpoints).replace('"orders"', f'"{test.name}"'))

@@ -280,7 +280,8 @@ def a_group_is_a_subscription_with_lag_and_an_explanation(test: SpringTest) -> N
 
 @scenario("standalone", "reference")
 def the_example_of_the_manual_runs(test: SpringTest) -> None:
-    [code] = re.findall("```java\n(.*?)```", (HERE / "../../docs/clients/rocketmq-remoting.md").read_text(), re.DOTALL)
+    section = (HERE / "../../docs/clients/rocketmq.md").read_text().partition("## Remoting clients")[2]
+    [code] = re.findall("```java\n(.*?)```", section, re.DOTALL)
     assert code.count('"localhost:9876"') == 1
     address, program = test.server.name_server, test.application.directory / f"{test.name}.java"
     code = code.replace("localhost:9876", address).replace("public class", "class")
