@@ -150,7 +150,7 @@ etcd:
 # built-in labels, or a broker's or bookie's image, command, GEMINGA_ variables or data volume.
 brokers: {}
 
-# A HorizontalPodAutoscaler for the brokers, by their CPU use (docs/operate/balancing.md). It needs the metrics server.
+# A HorizontalPodAutoscaler for the brokers, by their CPU use (docs/operate/kubernetes.md). It needs the metrics server.
 brokerAutoscaler:
   # Creates it. `brokers.replicas` must not be a number.
   enabled: false

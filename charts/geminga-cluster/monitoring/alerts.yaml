@@ -1,4 +1,4 @@
-# Alerts of Geminga; docs/operate/alerts.md says what to do on each, and which labels the targets need: geminga_cluster, geminga_role.
+# Alerts of Geminga; docs/operate/alerts.md says what to do on each. The targets need two labels: geminga_cluster, geminga_role.
 #
 # Every selector has geminga_cluster=~".*", in just these characters: the chart puts its own cluster there.
 groups:
