@@ -1,22 +1,24 @@
 package driver;
 
+import static driver.Answers.map;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.common.util.concurrent.MoreExecutors;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
-import com.google.gson.JsonArray;
-import com.google.gson.JsonElement;
-import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.geminga.Client;
+import io.geminga.Compression;
 import io.geminga.Consumer;
 import io.geminga.GemingaException;
 import io.geminga.GemingaException.Refused;
+import io.geminga.HalfProducer;
 import io.geminga.Handler;
 import io.geminga.Message;
 import io.geminga.Producer;
+import io.geminga.Reader;
 import io.geminga.Received;
+import io.geminga.Schemas;
 import io.geminga.Subscription;
 import io.geminga.Transaction;
 import io.geminga.Worker;
@@ -30,14 +32,13 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.time.Instant;
-import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -53,32 +54,6 @@ public final class Driver {
     private static final Gson JSON = new GsonBuilder().serializeNulls().disableHtmlEscaping().create();
     private static final TextMapPropagator W3C = TextMapPropagator.composite(W3CTraceContextPropagator.getInstance(), W3CBaggagePropagator.getInstance());
 
-    private record Request(JsonObject fields) {
-        Optional<JsonElement> get(String name) {
-            return Optional.ofNullable(fields.get(name)).filter(value -> !value.isJsonNull());
-        }
-
-        Optional<String> text(String name) {
-            return get(name).map(JsonElement::getAsString);
-        }
-
-        Optional<Integer> number(String name) {
-            return get(name).map(JsonElement::getAsInt);
-        }
-
-        Optional<Duration> time(String name) {
-            return get(name).map(value -> Duration.ofMillis(value.getAsLong()));
-        }
-
-        boolean flag(String name) {
-            return get(name).map(JsonElement::getAsBoolean).orElse(false);
-        }
-
-        String required(String name) {
-            return text(name).orElseThrow();
-        }
-    }
-
     /** A handler call, or without messages the end of its pool. */
     private record Call(List<Received> messages, Context context, CompletableFuture<Request> finish, CompletableFuture<Void> cancelled) {}
 
@@ -90,6 +65,8 @@ public final class Driver {
     }
 
     private final Map<String, Object> objects = new ConcurrentHashMap<>();
+    /** The ids of pulls. */
+    private final Set<String> pulls = ConcurrentHashMap.newKeySet();
     private final Map<String, Executor> lanes = new HashMap<>();
     private final Executor threads = Executors.newCachedThreadPool();
     private volatile Client client;
@@ -126,10 +103,12 @@ public final class Driver {
         if (cause instanceof GemingaException error) {
             body = map("kind", error.getClass().getSimpleName().replace("Not", "Not_").toLowerCase(Locale.ROOT), "text", error.getMessage(),
                     "reason", error instanceof Refused refused ? refused.reason() : null, "retry", error.retry().name().toLowerCase(Locale.ROOT));
+        } else if (cause instanceof IllegalArgumentException) {
+            body = map("kind", "refused", "reason", "INVALID_REQUEST", "retry", "never", "text", cause.getMessage());
         } else if (cause != null) {
             body = map("kind", cause instanceof CancellationException ? "closed" : "driver", "retry", "never", "text", cause.toString());
         }
-        System.out.writeBytes((JSON.toJson(map("id", request.fields.get("id"), cause == null ? "ok" : "error", body)) + "\n").getBytes(UTF_8));
+        System.out.writeBytes((JSON.toJson(map("id", request.fields().get("id"), cause == null ? "ok" : "error", body)) + "\n").getBytes(UTF_8));
         System.out.flush();
     }
 
@@ -137,14 +116,16 @@ public final class Driver {
         String id = request.required("id");
         Transaction txn = (Transaction) object(request, "txn");
         Producer producer = (Producer) object(request, "producer");
-        Consumer source = (Consumer) object(request, "source");
         switch (request.required("op")) {
             case "connect" -> client = connect(request);
             case "disconnect" -> client.close();
             case "close" -> ((AutoCloseable) object(request, "object")).close();
-            case "producer" -> objects.put(id, client.producer(request.required("topic"), new Producer.Options(
-                    request.time("message_timeout_ms").orElse(Producer.Options.DEFAULT.sendTimeout()),
-                    request.number("memory_bytes").orElse(Producer.Options.DEFAULT.memoryBytes()))));
+            case "producer" -> objects.put(id, producer(request));
+            case "reader" -> objects.put(id,
+                    client.reader(request.required("topic")).start(request.position("from")).filter(request.text("filter").orElse("")).open());
+            case "half_producer" -> objects.put(id, HalfOperations.open(client, request));
+            case "schemas" -> objects.put(id, client.schemas(request.required("namespace")));
+            case "seek" -> client.seek(request.required("topic"), request.required("subscription"), request.position("to"));
             case "consumer" -> objects.put(id, subscription(request).consumer());
             case "worker" -> objects.put(id, pool(request));
             case "finish" -> ((Call) objects.remove(request.required("job"))).finish.complete(request);
@@ -162,29 +143,38 @@ public final class Driver {
                 else txn.flush();
             }
             default -> {
-                return query(request, txn, producer, source);
+                return query(request, txn, producer);
             }
         }
         return null;
     }
 
-    private Object query(Request request, Transaction txn, Producer producer, Consumer source) throws Exception {
+    private Object query(Request request, Transaction txn, Producer producer) throws Exception {
+        Object source = object(request, "source");
         return switch (request.required("op")) {
             case "send" -> {
-                var result = context(request).wrap(() -> txn == null ? producer.sendAsync(message(request)) : txn.send(producer, message(request))).call();
-                yield request.flag("unobserved") ? null : result.thenApply(sent -> map("segment", sent.segment(), "duplicate", sent.duplicate(),
-                        "offset", sent.offset().isPresent() ? sent.offset().getAsLong() : null));
+                var result = context(request).wrap(() -> txn == null ? producer.sendAsync(request.message()) : txn.send(producer, request.message())).call();
+                yield request.flag("unobserved") ? null : result.thenApply(Answers::receipt);
             }
             case "cancelled" -> ((Call) object(request, "job")).cancelled;
-            case "receive" -> keep(request, List.of(source.receive())).get(0);
-            case "receive_batch" ->
-                map("messages", keep(request, source.receiveBatch(request.number("messages_max").orElseThrow(), request.time("wait_ms").orElseThrow())));
+            case "receive" -> keep(request, List.of(source instanceof Reader reader ? reader.receive() : ((Consumer) source).receive())).getFirst();
+            case "receive_batch" -> map("messages",
+                    keep(request, ((Consumer) source).receiveBatch(request.number("messages_max").orElseThrow(), request.time("wait_ms").orElseThrow())));
+            case "pull" -> map("messages", keep(request, pull(request)));
+            case "peek" -> {
+                var peeked = client.peek(request.required("topic"), 0, request.position("from"), request.number("messages_max").orElse(1));
+                yield map("messages", peeked.messages().stream().map(Answers::json).toList(), "stable_offset", peeked.stableOffset());
+            }
+            case "prepare", "commit_half", "rollback_half" -> HalfOperations.run((HalfProducer) object(request, "half"), request);
+            case "frame", "find_schema", "latest_schema", "check_schema" -> SchemaOperations.run((Schemas) object(request, "registry"), request);
+            case "unframe" -> SchemaOperations.unframe((Schemas) object(request, "registry"), (Message) objects.get(request.required("message") + "/0"));
+            case "send_typed", "receive_typed" -> TypedOperations.run(client, request);
             case "settle" -> settle(request, txn);
             case "job" -> job(request);
-            case "request" -> client.requestAsync(request.required("topic"), message(request), request.time("timeout_ms").orElseThrow()).thenApply(Driver::json);
-            case "reply" -> map("taken", ((Received) objects.get(request.required("message") + "/0")).reply(message(request)));
+            case "request" -> client.requestAsync(request.required("topic"), request.message(), request.time("timeout_ms").orElseThrow()).thenApply(Answers::json);
+            case "reply" -> map("taken", ((Received) objects.get(request.required("message") + "/0")).reply(request.message()));
             case "usage" -> map("tasks", 0);
-            default -> throw new IllegalArgumentException(request.required("op"));
+            default -> AdminOperations.run(client.admin(), request);
         };
     }
 
@@ -202,21 +192,30 @@ public final class Driver {
         return builder.build();
     }
 
+    private Producer producer(Request request) throws InterruptedException {
+        var builder = client.producerBuilder(request.required("topic"));
+        request.text("name").ifPresent(builder::name);
+        request.constant("compression", Compression.class).ifPresent(builder::compression);
+        request.time("message_timeout_ms").ifPresent(builder::messageTimeout);
+        request.number("memory_bytes").ifPresent(builder::memoryBytes);
+        return builder.open();
+    }
+
+    private List<Received> pull(Request request) throws InterruptedException {
+        var pull = client.pull(request.required("topic"), request.required("subscription"));
+        request.number("messages_max").ifPresent(pull::messagesMax);
+        request.time("lease_ms").ifPresent(pull::lease);
+        pulls.add(request.required("id"));
+        return pull.receive(request.time("wait_ms").orElse(Duration.ZERO));
+    }
+
     private Subscription subscription(Request request) {
         var builder = client.subscription(request.required("topic"), request.required("subscription"));
         builder.stopTimeout(request.time("stop_timeout_ms").orElse(Duration.ofDays(1)));
-        request.text("name").ifPresent(builder::consumerName);
+        request.text("name").ifPresent(builder::name);
         request.time("processing_time_max_ms").ifPresent(builder::processingTimeMax);
         if (request.get("start").isEmpty()) return builder;
-        builder.create(Subscription.Type.valueOf(request.text("type").orElse("exclusive").toUpperCase(Locale.ROOT)),
-                Subscription.Start.valueOf(request.required("start").toUpperCase(Locale.ROOT)));
-        request.time("lease_ms").ifPresent(builder::lease);
-        request.number("attempts_max").ifPresent(builder::attemptsMax);
-        var queue = new Request(request.get("queue").orElseGet(JsonObject::new).getAsJsonObject());
-        queue.text("filter").ifPresent(builder::filter);
-        queue.number("priority_max").ifPresent(builder::priorityMax);
-        queue.time("ttl_ms").ifPresent(builder::ttl);
-        return builder;
+        return builder.create(request.type(), request.constant("start", Subscription.Start.class).orElseThrow()).settings(request.settings());
     }
 
     private Pool pool(Request request) throws InterruptedException {
@@ -233,8 +232,8 @@ public final class Driver {
             finish(messages, call.finish.join());
         };
         Worker worker = request.get("batch_max").isPresent()
-                ? subscription(request).batchWorker(request.number("batch_max").orElseThrow(), request.time("batch_wait_ms").orElseThrow(), handler)
-                : subscription(request).worker(request.number("handlers").orElse(1), message -> handler.handle(List.of(message)));
+                ? subscription(request).runBatches(request.number("batch_max").orElseThrow(), request.time("batch_wait_ms").orElseThrow(), handler)
+                : subscription(request).concurrency(request.number("handlers").orElse(1)).run(message -> handler.handle(List.of(message)));
         threads.execute(() -> {
             var end = new CompletableFuture<Request>();
             try {
@@ -274,12 +273,12 @@ public final class Driver {
         objects.put(request.required("id"), call);
         var trace = new HashMap<String, String>();
         W3C.inject(call.context, trace, Map::put);
-        return map("messages", call.messages.stream().map(Driver::json).toList(), "trace", trace.isEmpty() ? null : trace);
+        return map("messages", call.messages.stream().map(Answers::json).toList(), "trace", trace.isEmpty() ? null : trace);
     }
 
     private Context context(Request request) {
         if (object(request, "job") instanceof Call call) return call.context;
-        return W3C.extract(Context.root(), new Request(request.get("trace").orElseGet(JsonObject::new).getAsJsonObject()), new TextMapGetter<>() {
+        return W3C.extract(Context.root(), request.part("trace"), new TextMapGetter<>() {
             @Override
             public String get(Request trace, String name) {
                 return trace.text(name).orElse(null);
@@ -288,62 +287,36 @@ public final class Driver {
     }
 
     private Object settle(Request request, Transaction txn) {
-        var message = (Received) objects.remove(request.required("message") + "/" + request.number("index").orElse(0));
+        String place = request.required("message") + "/" + request.number("index").orElse(0);
+        var message = (Received) (request.text("verb").equals(Optional.of("extend")) ? objects.get(place) : objects.remove(place));
         if (txn != null) {
             txn.accept(message);
-            return null;
+            return pulls.contains(request.required("message")) ? flushed(txn) : null;
         }
         String reason = request.text("reason").orElse("");
         return switch (request.required("verb")) {
             case "accept" -> message.accept();
+            case "accept_up_to" -> message.acceptUpTo();
+            case "extend" -> message.extend(request.time("ms").orElse(Duration.ZERO));
             case "release" -> request.time("ms").map(delay -> message.release(reason, delay)).orElseGet(() -> message.release(reason));
             case "give_back" -> message.giveBack(request.time("ms").orElse(Duration.ZERO));
             case "reject" -> message.reject(reason);
-            default -> throw new IllegalArgumentException(request.required("verb"));
+            default -> throw new UnsupportedOperationException(request.required("verb"));
         };
     }
 
-    private List<Object> keep(Request request, List<Received> messages) {
+    private CompletableFuture<Void> flushed(Transaction txn) {
+        return CompletableFuture.runAsync(() -> {
+            try {
+                txn.flush();
+            } catch (InterruptedException interrupt) {
+                throw new CompletionException(interrupt);
+            }
+        }, threads);
+    }
+
+    private List<Object> keep(Request request, List<? extends Message> messages) {
         for (int i = 0; i < messages.size(); i++) objects.put(request.required("id") + "/" + i, messages.get(i));
-        return messages.stream().map(Driver::json).toList();
-    }
-
-    private static Message message(Request request) {
-        var builder = Message.builder();
-        var base64 = Base64.getDecoder();
-        request.text("key").map(base64::decode).ifPresent(builder::key);
-        request.text("value").map(base64::decode).ifPresent(builder::value);
-        for (var header : request.get("headers").orElseGet(JsonArray::new).getAsJsonArray()) {
-            builder.header(header.getAsJsonArray().get(0).getAsString(), base64.decode(header.getAsJsonArray().get(1).getAsString()));
-        }
-        request.time("event_time_ms").map(Instant.EPOCH::plus).ifPresent(builder::eventTime);
-        request.time("deliver_at_ms").map(Instant.EPOCH::plus).ifPresent(builder::deliverAt);
-        request.text("subject").ifPresent(builder::subject);
-        request.number("priority").ifPresent(builder::priority);
-        request.time("ttl_ms").ifPresent(builder::ttl);
-        return builder.build();
-    }
-
-    private static Object json(Message message) {
-        var fields = map("key", base64(message.key()), "value", base64(message.value()), "priority", message.priority(),
-                "headers", message.headers().stream().map(header -> List.of(header.getKey(), base64(header.getValue()))).toList(),
-                "event_time_ms", message.eventTime().map(Instant::toEpochMilli).orElse(null),
-                "deliver_at_ms", message.deliverAt().map(Instant::toEpochMilli).orElse(null),
-                "ttl_ms", message.ttl().map(Duration::toMillis).orElse(null));
-        if (message instanceof Received got) {
-            fields.putAll(map("segment", got.segment(), "offset", got.offset(), "attempt", got.attempt(), "publish_time_ms", got.publishTime().toEpochMilli()));
-        }
-        return fields;
-    }
-
-    private static String base64(byte[] bytes) {
-        return bytes == null ? null : Base64.getEncoder().encodeToString(bytes);
-    }
-
-    /** Unlike {@code Map.of}, it takes null. */
-    private static Map<Object, Object> map(Object... namesAndValues) {
-        var map = new HashMap<>();
-        for (int i = 0; i < namesAndValues.length; i += 2) map.put(namesAndValues[i], namesAndValues[i + 1]);
-        return map;
+        return messages.stream().map(Answers::json).toList();
     }
 }

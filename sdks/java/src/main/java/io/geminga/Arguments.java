@@ -35,6 +35,29 @@ final class Arguments {
         return name.contains("/") ? name : "public/default/" + name;
     }
 
+    static String namespace(String name) {
+        return name.contains("/") ? name : "public/" + name;
+    }
+
+    /** Takes a topic's full name. */
+    static String namespaceOf(String topic) {
+        return topic.substring(0, topic.lastIndexOf('/'));
+    }
+
+    static int segment(int segment) {
+        return within("segment", segment, 0, Integer.MAX_VALUE);
+    }
+
+    static long notNegative(String name, long value) {
+        if (value < 0) throw new IllegalArgumentException(name + " is " + value + ": it must not be negative");
+        return value;
+    }
+
+    static long millisUpTo(String name, Duration value, Duration most) {
+        if (value.compareTo(most) > 0) throw new IllegalArgumentException(name + " is " + value + ": give at most " + most);
+        return millis(name, value);
+    }
+
     static URI server(String address) {
         try {
             var uri = new URI(address.contains("://") ? address : "http://" + address);

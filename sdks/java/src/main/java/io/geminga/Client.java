@@ -2,11 +2,14 @@ package io.geminga;
 
 import geminga.v1.MessagesGrpc;
 import geminga.v1.RequestCall;
-import geminga.v1.SendRequest;
+import geminga.v1.SubscriberGrpc;
+import geminga.v1.SubscriberOuterClass.SeekRequest;
+import geminga.v1.SubscriberOuterClass.SeekResponse;
 import io.geminga.GemingaException.Closed;
-import io.geminga.GemingaException.Refused;
 import io.grpc.Channel;
 import io.grpc.MethodDescriptor;
+import io.opentelemetry.api.GlobalOpenTelemetry;
+import io.opentelemetry.api.metrics.MeterProvider;
 import java.net.URI;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -14,12 +17,12 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.UUID;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /**
@@ -36,16 +39,19 @@ public final class Client implements AutoCloseable {
         private Path key;
         private long openTimeoutMs = 30_000;
         private boolean needsSubscription = true;
+        private MeterProvider meterProvider;
 
         private Builder(String addresses) {
             servers = Stream.of(addresses.split(",", -1)).map(String::strip).map(Arguments::server).toList();
         }
 
+        /** Sets a fixed token. */
         public Builder token(String token) {
             String checked = Credentials.token(token);
             return tokenSupplier(() -> checked);
         }
 
+        /** Reads the token from a file, which may be replaced. */
         public Builder tokenFile(Path file) {
             return tokenSupplier(Credentials.refreshed(() -> Credentials.token(Credentials.text(file))));
         }
@@ -81,6 +87,13 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
+        /** Reports metrics to this provider instead of OpenTelemetry's global one. */
+        public Builder meterProvider(MeterProvider provider) {
+            meterProvider = Objects.requireNonNull(provider, "provider");
+            return this;
+        }
+
+        /** Returns a client, which has not connected yet. */
         public Client build() {
             long secured = servers.stream().filter(server -> server.getScheme().equals("https")).count();
             if (secured < servers.size() && (secured > 0 || ca != null || certificate != null)) {
@@ -93,6 +106,12 @@ public final class Client implements AutoCloseable {
     final Connection connection;
     final long openTimeoutMs;
     final Map<List<String>, Transaction.Identity> identities = new ConcurrentHashMap<>();
+    final HeldSchemas heldSchemas;
+    /** The settles of pulled messages that have no answer yet. */
+    final Set<CompletableFuture<?>> settles = ConcurrentHashMap.newKeySet();
+    private final Map<String, Schemas> registries = new ConcurrentHashMap<>();
+    /** Null: the global one. */
+    private final MeterProvider meterProvider;
     /** Waiting requests could use up the streams of the other connection, which their replies may need. */
     private final Connection forRequests;
     private final boolean needsSubscription;
@@ -105,6 +124,8 @@ public final class Client implements AutoCloseable {
         forRequests = new Connection(builder.servers, tls, builder.token);
         openTimeoutMs = builder.openTimeoutMs;
         needsSubscription = builder.needsSubscription;
+        meterProvider = builder.meterProvider;
+        heldSchemas = new HeldSchemas(connection);
     }
 
     /** Takes addresses such as {@code https://broker-0:8650}, with commas between them. */
@@ -117,16 +138,74 @@ public final class Client implements AutoCloseable {
         return producer(topic, Producer.Options.DEFAULT);
     }
 
+    /** As {@link #producer(String)}, with these limits. */
     public Producer producer(String topic, Producer.Options options) throws InterruptedException {
-        var request = SendRequest.newBuilder().setTopic(Arguments.topic(topic)).setLayoutEpoch(1);
-        try {
-            request.setLayoutEpoch(Tasks.await(call(MessagesGrpc.getSendMethod(), request.build())).getLayoutEpoch());
-        } catch (Refused refused) {
-            if (!refused.is(Reason.INVALID_REQUEST) || Errors.isTooOld(refused)) throw refused;
-            throw Errors.tooOld(refused.getMessage());
-        }
-        var producer = new Producer(this, request.setProducerName("java-" + UUID.randomUUID()).build(), options, new Semaphore(options.memoryBytes(), true));
-        return adopt(producer, Producer::close);
+        return new Producer.Builder(this, Arguments.topic(topic), options).open();
+    }
+
+    /** Opens a producer of typed values, as in {@code producer("orders", Serde.json(Order.class))}. */
+    public <T> TypedProducer<T> producer(String topic, Serde<T> serde) throws InterruptedException {
+        return producerBuilder(topic).open(serde);
+    }
+
+    /** Returns a builder for a producer with a name, compression or other options. */
+    public Producer.Builder producerBuilder(String topic) {
+        return new Producer.Builder(this, Arguments.topic(topic), Producer.Options.DEFAULT);
+    }
+
+    /** Returns a builder for a producer of transactional messages. */
+    public HalfProducer.Builder halfProducer(String topic) {
+        return new HalfProducer.Builder(this, Arguments.topic(topic));
+    }
+
+    /** Returns a builder for a reader, which needs no subscription. */
+    public Reader.Builder reader(String topic) {
+        return new Reader.Builder(this, Arguments.topic(topic));
+    }
+
+    /** Returns a builder for calls that fetch a subscription's messages without a stream. */
+    public Pull pull(String topic, String subscription) {
+        return new Pull(this, Arguments.topic(topic), subscription);
+    }
+
+    /** Returns stored messages of one segment: at most {@code messagesMax}, which is 1,000 or less. No subscription is affected. */
+    public Peeked peek(String topic, int segment, Position start, int messagesMax) throws InterruptedException {
+        return Peeked.fetch(this, Arguments.topic(topic), Arguments.segment(segment), start, Arguments.within("messagesMax", messagesMax, 1, 1_000));
+    }
+
+    /** Moves a subscription, and revokes the messages that its consumers hold. Returns each segment's first unsettled offset. */
+    public Map<Integer, Long> seek(String topic, String subscription, Position to) throws InterruptedException {
+        return seek(SeekRequest.newBuilder().setTopic(Arguments.topic(topic)).setSubscription(subscription).setTo(to.wire));
+    }
+
+    /** As {@link #seek(String, String, Position)}, on one segment. */
+    public Map<Integer, Long> seek(String topic, String subscription, int segment, Position to) throws InterruptedException {
+        return seek(SeekRequest.newBuilder().setTopic(Arguments.topic(topic)).setSubscription(subscription).setSegment(Arguments.segment(segment)).setTo(to.wire));
+    }
+
+    private Map<Integer, Long> seek(SeekRequest.Builder request) throws InterruptedException {
+        return Tasks.await(call(SubscriberGrpc.getSeekMethod(), request.build())).getSegmentsList().stream()
+                .collect(Collectors.toUnmodifiableMap(SeekResponse.Place::getSegment, SeekResponse.Place::getMarkDeleteNext));
+    }
+
+    /** Returns the calls for topics, subscriptions and dead letters. */
+    public Admin admin() {
+        return new Admin(this);
+    }
+
+    /** Returns the schema registry of {@code public/default}. */
+    public Schemas schemas() {
+        return schemas("public/default");
+    }
+
+    /** Returns the schema registry of a namespace. */
+    public Schemas schemas(String namespace) {
+        return registries.computeIfAbsent(Arguments.namespace(namespace), name -> new Schemas(this, name));
+    }
+
+    /** Applies a serde to a topic, to decode the messages of a consumer or reader, or to encode one for any call. Keep the result, which has caches. */
+    public <T> Typed<T> typed(String topic, Serde<T> serde) {
+        return new Typed<>(this, Arguments.topic(topic), serde);
     }
 
     /** Returns a builder for a worker or a consumer. */
@@ -134,6 +213,7 @@ public final class Client implements AutoCloseable {
         return new Subscription(this, Arguments.topic(topic), name);
     }
 
+    /** Returns a builder for transactions. */
     public Transaction.Builder transaction() {
         return new Transaction.Builder(this);
     }
@@ -143,16 +223,18 @@ public final class Client implements AutoCloseable {
         return Tasks.await(requestAsync(topic, message, timeout));
     }
 
+    /** As {@link #request}, without waiting. */
     public CompletableFuture<Message> requestAsync(String topic, Message message, Duration timeout) {
         long deadline = Tasks.now() + Arguments.positiveMillis("timeout", timeout);
         var request = RequestCall.newBuilder().setTopic(Arguments.topic(topic)).setMessage(Tracing.inject(message)).setNeedsSubscription(needsSubscription);
         Predicate<GemingaException> isUnpublished = error -> error.retry() == Retry.SAFE || !Errors.detail(error, "not_sent").isEmpty();
-        return Connection.retry(deadline, isUnpublished.and(Errors::isTransient), failures -> {
+        return Connection.retry(deadline, isUnpublished.and(Errors::isTransient), failures -> heldSchemas.before(request.getTopic(), request.getMessage(),
+                Math.min(Errors.attemptMs(failures), Math.max(1, deadline - Tasks.now())), () -> {
             long leftMs = Math.max(1, deadline - Tasks.now());
             // The server's own NO_REPLY says more than a deadline.
             return forRequests.once(MessagesGrpc.getRequestMethod(), request.setTimeoutMs(leftMs).build(), leftMs + Errors.attemptMs(0))
                     .thenApply(reply -> new Message(reply.getMessage()));
-        });
+        }));
     }
 
     /** Returns a channel with this client's TLS and token, for the generated stubs. After a call that reaches no server, the next one tries another. */
@@ -160,7 +242,7 @@ public final class Client implements AutoCloseable {
         return connection;
     }
 
-    /** Shuts the workers down gracefully, aborts open transactions, and closes producers and consumers. Then it throws as {@link Producer#flush} does. */
+    /** Shuts the workers down gracefully, aborts open transactions, and closes all else that it has opened. Then it throws as {@link Producer#flush} does. */
     @Override
     public void close() {
         for (Object each : closers.keySet()) {
@@ -170,7 +252,8 @@ public final class Client implements AutoCloseable {
         var errors = new ArrayList<GemingaException>();
         closeAll(Worker.class, errors);
         isClosed = true;
-        List.of(Worker.class, Transaction.class, Producer.class, Consumer.class).forEach(kind -> closeAll(kind, errors));
+        List.of(Worker.class, Transaction.class, Producer.class, Consumer.class, Reader.class, HalfProducer.class).forEach(kind -> closeAll(kind, errors));
+        settles.forEach(Tasks::finish);
         connection.close();
         forRequests.close();
         if (errors.isEmpty()) return;
@@ -190,6 +273,11 @@ public final class Client implements AutoCloseable {
 
     <Q, R> CompletableFuture<R> call(MethodDescriptor<Q, R> method, Q request) {
         return connection.idempotent(method, request, openTimeoutMs);
+    }
+
+    /** Unlike {@code get}, {@code getOrNoop} lets the application set the global provider later. */
+    Metrics metrics() {
+        return new Metrics(meterProvider != null ? meterProvider : GlobalOpenTelemetry.getOrNoop().getMeterProvider());
     }
 
     <T> T adopt(T opened, java.util.function.Consumer<T> close) {

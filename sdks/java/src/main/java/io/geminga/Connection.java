@@ -28,14 +28,20 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BiConsumer;
+import java.util.function.BiFunction;
 import java.util.function.IntFunction;
+import java.util.function.LongFunction;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 
 /** A channel to one server at a time. After a failure it connects anew, to the next address, which also reaches another broker behind a load balancer. */
 final class Connection extends Channel {
     private static final Metadata.Key<String> AUTHORIZATION = Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+    private static final Metadata.Key<String> TERM = Metadata.Key.of("geminga-term", Metadata.ASCII_STRING_MARSHALLER);
     private static final int FRAME_BYTES_MAX = 18 << 20;
+
+    /** The term is null unless the cluster has a standby or is one. */
+    record Answer<R>(R reply, String term) {}
 
     private final List<URI> servers;
     private final Supplier<ChannelCredentials> tls;
@@ -137,6 +143,7 @@ final class Connection extends Channel {
         private final ManagedChannel channel = channel();
         private final ClientCall<Q, R> call;
         private volatile boolean wasSent;
+        private volatile String term;
 
         Call(MethodDescriptor<Q, R> method, CallOptions options, Q first, BiConsumer<Call<Q, R>, R> onReply) {
             var tracer = new ClientStreamTracer.Factory() {
@@ -158,6 +165,11 @@ final class Connection extends Channel {
                 io.grpc.Context.ROOT.detach(callers);
             }
             call.start(new ClientCall.Listener<>() {
+                @Override
+                public void onHeaders(Metadata headers) {
+                    term = headers.get(TERM);
+                }
+
                 @Override
                 public void onMessage(R reply) {
                     onReply.accept(Call.this, reply);
@@ -188,17 +200,34 @@ final class Connection extends Channel {
         }
     }
 
+    /** Cancelling the result cancels the call. */
     <Q, R> CompletableFuture<R> once(MethodDescriptor<Q, R> method, Q request, long timeoutMs) {
+        return once(method, request, timeoutMs, (reply, term) -> reply);
+    }
+
+    <Q, R> CompletableFuture<Answer<R>> onceWithTerm(MethodDescriptor<Q, R> method, Q request, long timeoutMs) {
+        return once(method, request, timeoutMs, Answer<R>::new);
+    }
+
+    private <Q, R, T> CompletableFuture<T> once(MethodDescriptor<Q, R> method, Q request, long timeoutMs, BiFunction<R, String, T> withTerm) {
         var reply = new AtomicReference<R>();
         var call = new Call<>(method, CallOptions.DEFAULT.withDeadlineAfter(timeoutMs, MILLISECONDS), request, (from, got) -> reply.set(got));
-        return call.ended.thenApply(ok -> Objects.requireNonNull(reply.get(), "the response is missing"));
+        CompletableFuture<T> result = call.ended.thenApply(ok -> withTerm.apply(Objects.requireNonNull(reply.get(), "the response is missing"), call.term));
+        result.whenComplete((ok, error) -> {
+            if (result.isCancelled()) call.cancel();
+        });
+        return result;
     }
 
     /** Repeats a call that may take effect twice, while it fails with transient errors. */
     <Q, R> CompletableFuture<R> idempotent(MethodDescriptor<Q, R> method, Q request, long timeoutMs) {
+        return repeated(timeoutMs, attemptMs -> once(method, request, attemptMs));
+    }
+
+    /** Repeats an attempt while it fails with transient errors. It gets its own timeout. */
+    static <R> CompletableFuture<R> repeated(long timeoutMs, LongFunction<CompletableFuture<R>> attempt) {
         long deadline = Tasks.now() + timeoutMs;
-        return retry(deadline, Errors::isTransient, failures ->
-                once(method, request, Math.min(Errors.attemptMs(failures), Math.max(1_000, deadline - Tasks.now()))));
+        return retry(deadline, Errors::isTransient, failures -> attempt.apply(Math.min(Errors.attemptMs(failures), Math.max(1_000, deadline - Tasks.now()))));
     }
 
     /** An attempt gets the number of earlier ones. */

@@ -101,6 +101,19 @@ final class Errors {
         return error.is(Reason.INVALID_REQUEST) && !detail(error, "feature_level").isEmpty();
     }
 
+    /** Returns the value of a metric's {@code error.type}: a refusal's reason, or else the error's kind. */
+    static String type(GemingaException error) {
+        return switch (error) {
+            case GemingaException.Damaged _ -> "damaged";
+            case Refused refused -> refused.reason().name();
+            case Unavailable _ -> "unavailable";
+            case GemingaException.NotSent _ -> "not_sent";
+            case Indeterminate _ -> "indeterminate";
+            case NotHeld _ -> "not_held";
+            case GemingaException.Closed _ -> "closed";
+        };
+    }
+
     /** Returns whether another server may do better. */
     static boolean blamesServer(GemingaException error) {
         return error instanceof Unavailable || error instanceof Indeterminate || isTooOld(error) || error.is(Reason.STANDBY)

@@ -33,7 +33,7 @@ public abstract sealed class GemingaException extends RuntimeException {
     }
 
     /** The server refused the call, or the SDK did in its place. */
-    public static final class Refused extends GemingaException {
+    public static sealed class Refused extends GemingaException {
         private final Reason reason;
         private final Map<String, String> details;
         private final Duration retryAfter;
@@ -56,6 +56,14 @@ public abstract sealed class GemingaException extends RuntimeException {
             retryAfter = original.retryAfter;
         }
 
+        private Refused(String damage, Throwable cause) {
+            super(damage, Retry.NEVER, cause);
+            reason = Reason.READ_DAMAGED;
+            details = Map.of();
+            retryAfter = Duration.ZERO;
+        }
+
+        /** Returns the reason, which {@code geminga explain} describes. */
         public Reason reason() {
             return reason;
         }
@@ -68,6 +76,13 @@ public abstract sealed class GemingaException extends RuntimeException {
         /** Returns the pause that the server suggests, or zero. */
         public Duration retryAfter() {
             return retryAfter;
+        }
+    }
+
+    /** A message or its value cannot be decoded, and another attempt would fail too. Its reason is {@link Reason#READ_DAMAGED}. */
+    public static final class Damaged extends Refused {
+        Damaged(String message, Throwable cause) {
+            super(Errors.printable(message), cause);
         }
     }
 

@@ -7,5 +7,6 @@ package io.geminga;
  */
 @FunctionalInterface
 public interface Handler<T> {
+    /** Processes the input. */
     void handle(T input) throws Exception;
 }

@@ -7,6 +7,7 @@ import geminga.v1.SettleOutcomes;
 import geminga.v1.SubscriberOuterClass.OffsetRange;
 import geminga.v1.SubscriberOuterClass.Settle;
 import io.geminga.GemingaException.NotHeld;
+import io.geminga.GemingaException.Refused;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
@@ -142,7 +143,7 @@ final class HeldWork {
     /** A job's first settle wins. The result may be null. */
     void settle(Job job, Settle verb, CompletableFuture<Void> result) {
         boolean isHeld = job.state != Job.State.FINISHED && held.contains(job);
-        if (!verb.hasStarted()) job.state = Job.State.FINISHED;
+        if (Verbs.ends(verb)) job.state = Job.State.FINISHED;
         if (!isHeld) {
             if (result != null) result.completeExceptionally(new NotHeld());
             return;
@@ -158,6 +159,41 @@ final class HeldWork {
             unsent.add(pending);
         }
         pending.parts.add(new Part(job, result));
+    }
+
+    /** Accepts a job together with the earlier ones of its segment that the application has not settled. */
+    void acceptUpTo(Job last, CompletableFuture<Void> result) {
+        if (type == SubscriptionType.SUBSCRIPTION_TYPE_SHARED || type == SubscriptionType.SUBSCRIPTION_TYPE_KEY_SHARED) {
+            result.completeExceptionally(new Refused(Reason.INVALID_REQUEST, "acceptUpTo needs an exclusive or failover subscription: accept each message"));
+        } else if (last.state == Job.State.FINISHED || !held.contains(last)) {
+            result.completeExceptionally(new NotHeld());
+        } else {
+            var pending = new Pending(++token, Verbs.ACCEPT_UP_TO, new ArrayList<>());
+            for (Job job : held) {
+                if (job.state != Job.State.STARTED || job.source.segment() != last.source.segment() || job.offset > last.offset) continue;
+                job.state = Job.State.FINISHED;
+                queue.freeFollowers(job);
+                pending.parts.add(new Part(job, job == last ? result : null));
+            }
+            growing.clear();
+            unanswered.put(token, pending);
+            unsent.add(pending);
+        }
+    }
+
+    /** The result may be null. */
+    void extend(Job job, long leaseMs, long now, CompletableFuture<Void> result) {
+        job.extendedAt = now;
+        job.extendedMs = leaseMs;
+        settle(job, Verbs.extend(leaseMs), result);
+    }
+
+    /** A new stream gives its jobs only the usual processing time. */
+    void repeatExtensions(long now) {
+        for (Job job : held) {
+            long leftMs = job.extendedAt + job.extendedMs - now;
+            if (job.state == Job.State.STARTED && leftMs > 0) settle(job, Verbs.extend(leftMs), null);
+        }
     }
 
     /** The transaction that accepted these jobs has not committed. */
@@ -185,8 +221,10 @@ final class HeldWork {
         for (Part part : parts) {
             // After a revocation the answer may be about a later delivery, whose output must not be committed too.
             var outcome = error == null && part.job.isRevoked && !verb.getTxn().isEmpty() ? new NotHeld() : error;
-            if (outcome != null) queue.fail(part.job);
-            if (outcome != null || !verb.hasStarted()) forget(part.job);
+            // A refused extension changes nothing. If it has lost its job, that comes as a revocation.
+            boolean fails = outcome != null && !verb.hasExtend();
+            if (fails) queue.fail(part.job);
+            if (fails || Verbs.ends(verb)) forget(part.job);
             if (part.result != null) results.add(outcome == null ? () -> part.result.complete(null) : () -> part.result.completeExceptionally(outcome));
         }
         if (!results.isEmpty()) answers.execute(() -> results.forEach(Runnable::run));

@@ -46,6 +46,9 @@ final class Job {
     volatile Transaction transaction;
     /** The lane that its handler occupies, or null. It is kept, because the subscription's type may change between streams. */
     Object lane;
+    /** The time and the length of the last extension, or 0. */
+    long extendedAt;
+    long extendedMs;
 
     Job(long stream, JobRun run, int index, long offset, long waitsUntil) {
         this.stream = stream;

@@ -12,28 +12,41 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /** An immutable message. Its key and its value may be null, which differs from empty. Text is UTF-8. */
-public sealed class Message permits Received {
+public sealed class Message permits HalfMessage, Received, Stored {
     final geminga.v1.Message wire;
 
     Message(geminga.v1.Message wire) {
         this.wire = wire;
     }
 
+    /** Returns a message with this text, and nothing else. */
     public static Message of(String value) {
         return builder().value(value).build();
     }
 
+    /** Returns a message with this value, and nothing else. */
     public static Message of(byte[] value) {
         return builder().value(value).build();
     }
 
+    /** Returns a builder for an empty message. */
     public static Builder builder() {
-        return new Builder();
+        return new Builder(geminga.v1.Message.newBuilder());
+    }
+
+    /** Returns a builder that begins with this message's key, value, headers and times. */
+    public Builder toBuilder() {
+        return new Builder(wire.toBuilder());
     }
 
     /** Returns a copy of the key, or null. */
     public byte[] key() {
         return wire.hasKey() ? wire.getKey().toByteArray() : null;
+    }
+
+    /** Returns the key as text, or null. */
+    public String keyText() {
+        return wire.hasKey() ? wire.getKey().toStringUtf8() : null;
     }
 
     /** Returns a copy of the value, or null. */
@@ -58,27 +71,33 @@ public sealed class Message permits Received {
                 wire.getOtherHeadersList().stream().map(header -> Map.entry(header.getName(), header.getValue().toByteArray()))).toList();
     }
 
+    /** Returns the time that the application has set. */
     public Optional<Instant> eventTime() {
         return wire.hasEventTimeMs() ? Optional.of(Instant.ofEpochMilli(wire.getEventTimeMs())) : Optional.empty();
     }
 
+    /** Returns the earliest time of its delivery. */
     public Optional<Instant> deliverAt() {
         return wire.hasDeliverAtMs() ? Optional.of(Instant.ofEpochMilli(wire.getDeliverAtMs())) : Optional.empty();
     }
 
+    /** Returns the priority, by default 0. */
     public int priority() {
         return wire.getPriority();
     }
 
+    /** Returns the time to live. */
     public Optional<Duration> ttl() {
         return wire.hasTtlMs() ? Optional.of(Duration.ofMillis(wire.getTtlMs())) : Optional.empty();
     }
 
     /** Builds a message. It copies the arrays that it gets. */
     public static final class Builder {
-        private final geminga.v1.Message.Builder wire = geminga.v1.Message.newBuilder();
+        private final geminga.v1.Message.Builder wire;
 
-        private Builder() {}
+        private Builder(geminga.v1.Message.Builder wire) {
+            this.wire = wire;
+        }
 
         /** Messages of one key keep their order. */
         public Builder key(byte[] key) {
@@ -87,16 +106,19 @@ public sealed class Message permits Received {
             return this;
         }
 
+        /** Sets a key of text. */
         public Builder key(String key) {
             return key(key == null ? null : key.getBytes(UTF_8));
         }
 
+        /** Sets the value. Null makes a tombstone. */
         public Builder value(byte[] value) {
             if (value == null) wire.clearValue();
             else wire.setValue(ByteString.copyFrom(value));
             return this;
         }
 
+        /** Sets a value of text. */
         public Builder value(String value) {
             return value(value == null ? null : value.getBytes(UTF_8));
         }
@@ -110,6 +132,7 @@ public sealed class Message permits Received {
             return this;
         }
 
+        /** Adds a header of text. */
         public Builder header(String name, String value) {
             return header(name, value.getBytes(UTF_8));
         }
@@ -120,6 +143,7 @@ public sealed class Message permits Received {
             return this;
         }
 
+        /** Sets the time of the event that the message is about. */
         public Builder eventTime(Instant time) {
             wire.setEventTimeMs(Arguments.epochMillis("eventTime", time));
             return this;
@@ -143,6 +167,7 @@ public sealed class Message permits Received {
             return this;
         }
 
+        /** Returns the message. */
         public Message build() {
             return new Message(wire.build());
         }

@@ -22,10 +22,10 @@ final class PostponedAborts {
         return aborts;
     }
 
-    /** Returns false, and does nothing, unless this thread is a handler of one of the streams. */
-    static boolean add(Transaction transaction, Set<WorkStream> streams) {
+    /** Returns false, and does nothing, unless this thread is a handler of one of the origins. */
+    static boolean add(Transaction transaction, Set<Origin> origins) {
         PostponedAborts aborts = OF_THREAD.get();
-        return aborts != null && streams.contains(aborts.stream) && aborts.closed.add(transaction);
+        return aborts != null && origins.contains(aborts.stream) && aborts.closed.add(transaction);
     }
 
     /** For a handler that goes on without an error. */

@@ -13,7 +13,9 @@ import io.geminga.SendQueue.Send;
 import java.time.Duration;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 
@@ -25,7 +27,7 @@ public final class Producer implements AutoCloseable {
     private static final ThreadLocal<Boolean> IS_REPORTING = ThreadLocal.withInitial(() -> false);
 
     /**
-     * A producer's limits.
+     * A producer's limits. {@link Builder} has these and further options.
      *
      * @param sendTimeout the time for which a message is retried
      * @param memoryBytes the size of the messages without a receipt, beyond which a send blocks
@@ -34,9 +36,89 @@ public final class Producer implements AutoCloseable {
         /** Two minutes and 64 MiB. */
         public static final Options DEFAULT = new Options(Duration.ofMinutes(2), 64 << 20);
 
+        /** Checks the limits. */
         public Options {
             sendTimeout = Duration.ofMillis(Arguments.positiveMillis("sendTimeout", sendTimeout));
             Arguments.within("memoryBytes", memoryBytes, 1, Integer.MAX_VALUE);
+        }
+
+        /** Returns {@link #sendTimeout}, by the name that it has in all SDKs. */
+        public Duration messageTimeout() {
+            return sendTimeout;
+        }
+    }
+
+    /** Builds producers. */
+    public static final class Builder {
+        private final Client client;
+        private final String topic;
+        private Options options;
+        private String name = "";
+        private Compression compression = Compression.NONE;
+
+        Builder(Client client, String topic, Options options) {
+            this.client = client;
+            this.topic = topic;
+            this.options = Objects.requireNonNull(options, "options");
+        }
+
+        /**
+         * Keeps two instances from writing at once: once a newer producer of this name has stored a message in a segment, the older one fails there with
+         * {@link Reason#PRODUCER_FENCED}, and stops. A named producer cannot send in a transaction.
+         */
+        public Builder name(String name) {
+            if (name.isEmpty()) throw new IllegalArgumentException("name is empty: give a name, or leave it out");
+            this.name = name;
+            return this;
+        }
+
+        /** Compresses the batches, on the wire and in storage. */
+        public Builder compression(Compression compression) {
+            this.compression = Objects.requireNonNull(compression, "compression");
+            return this;
+        }
+
+        /** Sets the time for which a message is retried: by default two minutes. */
+        public Builder messageTimeout(Duration timeout) {
+            options = new Options(Duration.ofMillis(Arguments.positiveMillis("messageTimeout", timeout)), options.memoryBytes());
+            return this;
+        }
+
+        /** Sets the size of the messages without a receipt, beyond which a send blocks: by default 64 MiB. */
+        public Builder memoryBytes(int bytes) {
+            options = new Options(options.sendTimeout(), bytes);
+            return this;
+        }
+
+        /** Opens a producer, and creates a missing topic if its namespace allows that. */
+        public Producer open() throws InterruptedException {
+            compression.checkLibrary();
+            var request = SendRequest.newBuilder().setTopic(topic).setProducerName(name).setLayoutEpoch(1);
+            SendResponse opened;
+            try {
+                opened = Tasks.await(client.call(MessagesGrpc.getSendMethod(), request.build()));
+            } catch (Refused refused) {
+                if (!refused.is(Reason.INVALID_REQUEST)) throw refused;
+                if (!name.isEmpty()) throw refused.withNote("a producer with a name needs Geminga 0.5.0 or newer");
+                throw Errors.isTooOld(refused) ? refused : Errors.tooOld(refused.getMessage());
+            }
+            if (name.isEmpty()) request.setProducerName("java-" + UUID.randomUUID());
+            else if (opened.getNextSequence() == 0) throw new Refused(Reason.UNEXPECTED_FRAME, "the server answered without the name's next number");
+            else request.setFirstSequence(opened.getNextSequence());
+            if (compression != Compression.NONE && !opened.getTakesCompressed()) {
+                Tasks.LOG.log(WARNING, "sends to " + topic + " are not compressed until the cluster is at feature level 18");
+            }
+            var memory = new Semaphore(options.memoryBytes(), true);
+            var producer = new Producer(client, request.setLayoutEpoch(opened.getLayoutEpoch()).build(), options, memory, compression, client.metrics().send(topic));
+            producer.takesCompressed = opened.getTakesCompressed();
+            producer.endObservation = client.metrics().observeBuffer(topic, memory, options.memoryBytes());
+            return client.adopt(producer, Producer::close);
+        }
+
+        /** Opens a producer of typed values. */
+        public <T> TypedProducer<T> open(Serde<T> serde) throws InterruptedException {
+            Typed<T> typed = client.typed(topic, serde);
+            return new TypedProducer<>(typed, open());
         }
     }
 
@@ -44,18 +126,25 @@ public final class Producer implements AutoCloseable {
     private final SendRequest template;
     private final Options options;
     private final Semaphore memory;
+    private final Compression compression;
+    private final Metrics.Operation sending;
     private final SendQueue queue;
     private final UnobservedFailures unobserved;
     private final Set<Send> unanswered = new LinkedHashSet<>();
     private boolean isSending;
     private boolean isClosed;
     private int failures;
+    /** As in the last response. */
+    private volatile boolean takesCompressed;
+    private volatile Runnable endObservation = () -> {};
 
-    Producer(Client client, SendRequest template, Options options, Semaphore memory) {
+    private Producer(Client client, SendRequest template, Options options, Semaphore memory, Compression compression, Metrics.Operation sending) {
         this.client = client;
         this.template = template;
         this.options = options;
         this.memory = memory;
+        this.compression = compression;
+        this.sending = sending;
         queue = new SendQueue(template);
         unobserved = new UnobservedFailures(template.getTopic());
     }
@@ -63,7 +152,12 @@ public final class Producer implements AutoCloseable {
     /** Returns a producer for one transaction, which shares this one's memory. */
     synchronized Producer in(String txn) {
         if (isClosed) throw new Closed("producer");
-        return new Producer(client, SendRequest.newBuilder().setTopic(template.getTopic()).setTxn(txn).build(), options, memory);
+        if (template.getFirstSequence() != 0) {
+            throw new Refused(Reason.INVALID_REQUEST, "a producer with a name cannot send in a transaction: use one without a name");
+        }
+        var own = new Producer(client, SendRequest.newBuilder().setTopic(template.getTopic()).setTxn(txn).build(), options, memory, compression, sending);
+        own.takesCompressed = takesCompressed;
+        return own;
     }
 
     /** Sends a message, and waits until it is stored. An interrupt does not withdraw it. */
@@ -105,6 +199,7 @@ public final class Producer implements AutoCloseable {
             isClosed = true;
         }
         Tasks.finish(flushed());
+        endObservation.run();
         client.forget(this);
         unobserved.report();
     }
@@ -152,16 +247,44 @@ public final class Producer implements AutoCloseable {
     }
 
     private void attempt() {
+        attempt(false);
+    }
+
+    private void attempt(boolean hasConfirmedSchemas) {
         SendRequest request;
         long timeoutMs;
+        HeldSchemas schemas = client.heldSchemas;
         synchronized (this) {
+            if (hasConfirmedSchemas && schemas.hasLost()) queue.refuse(message -> schemas.refusal(template.getTopic(), message));
             request = queue.next(Tasks.now());
             isSending = request != null;
             // A transaction's call cannot be repeated, so it gets all the time.
             timeoutMs = Math.min(Math.max(1_000, queue.deadline() - Tasks.now()), template.getTxn().isEmpty() ? Errors.attemptMs(failures) : Long.MAX_VALUE);
         }
-        if (request != null) client.connection.once(MessagesGrpc.getSendMethod(), request, timeoutMs).whenComplete(this::onAnswer);
+        if (request != null && !hasConfirmedSchemas && schemas.hasAny(template.getTopic())) {
+            schemas.confirm(template.getTopic(), timeoutMs).whenComplete((ok, error) -> {
+                if (error == null) attempt(true);
+                else onAnswer(null, error);
+            });
+        } else if (request != null) {
+            call(takesCompressed ? compression.applied(request) : request, timeoutMs);
+        }
         report();
+    }
+
+    private void call(SendRequest request, long timeoutMs) {
+        CompletableFuture<SendResponse> answer = client.connection.once(MessagesGrpc.getSendMethod(), request, timeoutMs);
+        sending.time(answer);
+        answer.whenComplete((response, error) -> {
+            if (error == null) takesCompressed = response.getTakesCompressed();
+            // After a switch to an older cluster, such a call has stored nothing.
+            if (request.hasCompressed() && (error == null ? response.getReceiptsCount() == 0 : Errors.isTooOld(Tasks.cause(error)))) {
+                takesCompressed = false;
+                attempt();
+            } else {
+                onAnswer(response, error);
+            }
+        });
     }
 
     private void onAnswer(SendResponse response, Throwable error) {
@@ -169,6 +292,7 @@ public final class Producer implements AutoCloseable {
             if (error == null) queue.onResponse(response);
             else queue.onError(Tasks.cause(error));
             failures = queue.obstacle == null ? 0 : failures + 1;
+            if (failures > 0) sending.onRetry(queue.obstacle);
             if (failures == 5) Tasks.LOG.log(WARNING, "sends to " + template.getTopic() + " are being retried: " + queue.obstacle.getMessage());
             Tasks.after(failures == 0 ? 0 : Math.min(Errors.pauseMs(failures, queue.obstacle), queue.deadline() - Tasks.now()), this::attempt);
         }
@@ -184,6 +308,7 @@ public final class Producer implements AutoCloseable {
         memory.release(decided.stream().mapToInt(this::cost).sum());
         var failed = decided.stream().filter(send -> send.error != null).toList();
         if (!failed.isEmpty()) log(failed.size(), failed.getFirst().error);
+        sending.count(decided.size() - failed.size(), null);
         IS_REPORTING.set(true);
         for (Send send : decided) {
             if (send.error == null) send.result.complete(send.receipt);
@@ -197,6 +322,7 @@ public final class Producer implements AutoCloseable {
     }
 
     private void fail(Send send, GemingaException error) {
+        sending.count(1, Errors.type(error));
         send.result.countIn(unobserved, error);
         send.result.completeExceptionally(error);
     }

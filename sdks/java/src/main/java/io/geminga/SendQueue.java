@@ -5,12 +5,15 @@ import geminga.v1.SendResponse;
 import geminga.v1.Sent;
 import io.geminga.GemingaException.Indeterminate;
 import io.geminga.GemingaException.NotSent;
+import io.geminga.GemingaException.Refused;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
+import java.util.Objects;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 
 /** Decides a producer's calls, one at a time, as docs/clients/messages.md describes. It has no I/O, clock or lock. */
 final class SendQueue {
@@ -45,21 +48,27 @@ final class SendQueue {
     /** It has a producer name and an epoch, or else a transaction. */
     private final SendRequest template;
     private final boolean isNamed;
+    /** The application has chosen the name, and the template has its first number. */
+    private final boolean ownsName;
     private final Deque<Send> queued = new ArrayDeque<>();
     private final List<Send> call = new ArrayList<>();
     private List<Send> decided = new ArrayList<>();
     private SendRequest request;
-    private long sequence = 1;
+    private long sequence;
     private long keylessBytes;
     private long epoch;
     /** An attempt of the call may have stored messages that have no receipt. */
     private boolean isInDoubt;
     /** The error that asks for a pause before the next attempt, or null. */
     GemingaException obstacle;
+    /** Set once a newer producer has the name. */
+    private GemingaException fenced;
 
     SendQueue(SendRequest template) {
         this.template = template;
         isNamed = template.getTxn().isEmpty();
+        ownsName = template.getFirstSequence() != 0;
+        sequence = ownsName ? template.getFirstSequence() : 1;
         epoch = template.getLayoutEpoch();
     }
 
@@ -69,6 +78,7 @@ final class SendQueue {
 
     /** Returns the next attempt, or null. The last one must have ended. */
     SendRequest next(long now) {
+        while (fenced != null && !queued.isEmpty()) fail(queued.remove(), fenced);
         if (isInDoubt) {
             for (Send send : call) {
                 if (send.deadline <= now) fail(send, new Indeterminate("the send timed out, and may be stored: " + obstacle.getMessage(), obstacle));
@@ -91,7 +101,8 @@ final class SendQueue {
             next.addMessages(queued.peek().message);
             call.add(queued.remove());
         }
-        if (isNamed) next.setProducerName(template.getProducerName() + "-" + nextTurn(bytes)).setFirstSequence(sequence).setLayoutEpoch(epoch);
+        if (isNamed) next.setFirstSequence(sequence).setLayoutEpoch(epoch);
+        if (isNamed && !ownsName) next.setProducerName(template.getProducerName() + "-" + nextTurn(bytes));
         sequence += call.size();
         request = next.build();
         return request;
@@ -127,6 +138,10 @@ final class SendQueue {
             }
         }
         if (obstacle != null) return;
+        if (ownsName && response.getReceiptsList().stream().anyMatch(sent -> sent.getReason().equals(Reason.SEQUENCE_CONFLICT.name()))) {
+            onError(new Refused(Reason.SEQUENCE_CONFLICT, ""));
+            return;
+        }
         for (int i = 0; i < call.size(); i++) {
             Sent sent = response.getReceipts(i);
             if (!call.get(i).isOpen() || sent.getResend()) continue;
@@ -140,7 +155,10 @@ final class SendQueue {
     }
 
     void onError(GemingaException ofAttempt) {
-        GemingaException error = Errors.withLastRefusal(ofAttempt, obstacle);
+        if (ownsName && ofAttempt.is(Reason.SEQUENCE_CONFLICT)) {
+            fenced = new Refused(Reason.PRODUCER_FENCED, "a newer producer has the name " + template.getProducerName() + ": stop this one, or give each its own");
+        }
+        GemingaException error = fenced != null ? fenced : Errors.withLastRefusal(ofAttempt, obstacle);
         if (error.retry() == Retry.SAFE || (error.retry() == Retry.SAME_SEQUENCE && isNamed)) {
             obstacle = error;
             isInDoubt |= error.retry() != Retry.SAFE;
@@ -155,6 +173,17 @@ final class SendQueue {
             call.forEach(send -> fail(send, outcome));
         }
         endCall();
+    }
+
+    /** Fails the messages for which the function gives an error. The others get a new call, unless theirs may be stored. */
+    void refuse(Function<geminga.v1.Message, GemingaException> refusal) {
+        if (isInDoubt) call.stream().filter(Send::isOpen).map(send -> refusal.apply(send.message)).filter(Objects::nonNull).findFirst().ifPresent(this::onError);
+        else endCall();
+        for (Send send : queued) {
+            GemingaException error = refusal.apply(send.message);
+            if (error != null) fail(send, error);
+        }
+        queued.removeIf(send -> !send.isOpen());
     }
 
     List<Send> takeDecided() {

@@ -5,13 +5,14 @@ import geminga.v1.OpenWork;
 import geminga.v1.SubscriberOuterClass.SubscriptionStart;
 import java.time.Duration;
 import java.util.List;
+import java.util.Locale;
 import java.util.Objects;
 import java.util.UUID;
 
 /**
  * Builds a {@link Worker} or a {@link Consumer}.
  *
- * <p>With {@link #create} a missing subscription is created, with the settings from {@link #attemptsMax} to {@link #ttl}. An existing one keeps its own:
+ * <p>With {@link #create} a missing subscription is created, with the settings from {@link #attemptsMax} to {@link #settings}. An existing one keeps its own:
  * another type is refused, and other differences are logged.
  */
 public final class Subscription {
@@ -24,15 +25,40 @@ public final class Subscription {
         /** Any consumer, in any order. */
         SHARED,
         /** Any consumer, and each key in order. */
-        KEY_SHARED
+        KEY_SHARED;
+
+        /** Takes a name in any case, such as {@code key_shared} or {@code key-shared}. */
+        public static Type parse(String name) {
+            for (Type type : values()) {
+                if (type.name().equals(name.replace('-', '_').toUpperCase(Locale.ROOT))) return type;
+            }
+            throw new IllegalArgumentException(name + " is no subscription type: give exclusive, failover, shared or key_shared");
+        }
+
+        SubscriptionType wire() {
+            return SubscriptionType.valueOf("SUBSCRIPTION_TYPE_" + name());
+        }
     }
 
     /** The position of a new subscription. */
-    public enum Start { EARLIEST, LATEST }
+    public enum Start {
+        /** The oldest retained message. */
+        EARLIEST,
+        /** The first message that is published from now on. */
+        LATEST;
+
+        SubscriptionStart wire() {
+            return SubscriptionStart.valueOf("SUBSCRIPTION_START_" + name());
+        }
+    }
+
+    private static final int CONCURRENCY_DEFAULT = 16;
 
     private final Client client;
     private final OpenWork.Builder open = OpenWork.newBuilder().setProcessingMsMax(300_000);
     private long stopTimeoutMs = 30_000;
+    /** 0: the default. */
+    private int concurrency;
 
     Subscription(Client client, String topic, String name) {
         this.client = client;
@@ -41,8 +67,8 @@ public final class Subscription {
 
     /** Creates the subscription if it is missing, and the topic if its namespace allows that. */
     public Subscription create(Type type, Start start) {
-        open.getSettingsBuilder().setType(SubscriptionType.valueOf("SUBSCRIPTION_TYPE_" + type.name()));
-        open.setCreateAt(SubscriptionStart.valueOf("SUBSCRIPTION_START_" + start.name())).setCreateTopic(true);
+        open.getSettingsBuilder().setType(type.wire());
+        open.setCreateAt(start.wire()).setCreateTopic(true);
         return this;
     }
 
@@ -88,9 +114,27 @@ public final class Subscription {
         return this;
     }
 
-    /** Replaces the random name. A new consumer ends the one that has its name. */
-    public Subscription consumerName(String name) {
+    /** Adds any of a subscription's settings, such as its length limits. The type is that of {@link #create}. */
+    public Subscription settings(SubscriptionSettings settings) {
+        open.mergeSettings(settings.settings.toBuilder().clearType().build());
+        if (settings.namesQueue()) open.mergeQueue(settings.queue);
+        return this;
+    }
+
+    /** Replaces the consumer's random name. A new consumer ends the one that has its name. */
+    public Subscription name(String name) {
         open.setConsumerName(name);
+        return this;
+    }
+
+    /** The same as {@link #name}. */
+    public Subscription consumerName(String name) {
+        return name(name);
+    }
+
+    /** Sets the number of handlers that {@link #run} calls at once, as far as the subscription's order allows: by default 16. */
+    public Subscription concurrency(int handlers) {
+        concurrency = Arguments.within("concurrency", handlers, 1, 10_000);
         return this;
     }
 
@@ -106,18 +150,42 @@ public final class Subscription {
         return this;
     }
 
-    /** Starts so many threads, which call the handler in parallel as far as the subscription's order allows. */
+    /** Starts a pool of threads that call the handler, and returns once the subscription is open. */
+    public Worker run(Handler<Received> handler) throws InterruptedException {
+        // The default deserves no warning on a subscription that runs fewer.
+        return concurrency == 0 ? pool(CONCURRENCY_DEFAULT, 1, handler) : worker(concurrency, handler);
+    }
+
+    /** As {@link #run(Handler)}, with a {@linkplain Typed#handler handler of typed values}. */
+    public <T> Worker run(Serde<T> serde, TypedHandler<T> handler) throws InterruptedException {
+        return run(client.typed(open.getTopic(), serde).handler(handler));
+    }
+
+    /** Starts one thread, which calls the handler with batches like those of {@link Consumer#receiveBatch(int, Duration)}. */
+    public Worker runBatches(int max, Duration wait, Handler<List<Received>> handler) throws InterruptedException {
+        return batchWorker(max, wait, handler);
+    }
+
+    /** As {@link #runBatches(int, Duration, Handler)}, with a {@linkplain Typed#batchHandler handler of typed values}. */
+    public <T> Worker runBatches(Serde<T> serde, int max, Duration wait, Handler<List<Decoded<T>>> handler) throws InterruptedException {
+        return batchWorker(max, wait, client.typed(open.getTopic(), serde).batchHandler(handler));
+    }
+
+    /** The same as {@link #run(Handler)}, with this {@link #concurrency}. */
     public Worker worker(int handlers, Handler<Received> handler) throws InterruptedException {
+        return pool(Arguments.within("handlers", handlers, 1, 10_000), handlers, handler);
+    }
+
+    private Worker pool(int handlers, int expectedToRun, Handler<Received> handler) throws InterruptedException {
         Objects.requireNonNull(handler, "handler");
-        Arguments.within("handlers", handlers, 1, 10_000);
-        return client.adopt(new Worker(connect(handlers, false), stopTimeoutMs, handlers, 1, 0, batch -> {
+        return client.adopt(new Worker(connect(expectedToRun, false), stopTimeoutMs, handlers, 1, 0, batch -> {
             try (var _ = batch.getFirst().context().makeCurrent()) {
                 handler.handle(batch.getFirst());
             }
         }).start(), Worker::close);
     }
 
-    /** Starts one thread, which calls the handler with batches like those of {@link Consumer#receiveBatch(int, Duration)}. */
+    /** The same as {@link #runBatches(int, Duration, Handler)}. */
     public Worker batchWorker(int max, Duration wait, Handler<List<Received>> handler) throws InterruptedException {
         Objects.requireNonNull(handler, "handler");
         Arguments.within("max", max, 1, Consumer.BATCH_MAX);
@@ -125,6 +193,7 @@ public final class Subscription {
         return client.adopt(new Worker(connect(1, true), stopTimeoutMs, 1, max, waitMs, handler).start(), Worker::close);
     }
 
+    /** Opens a consumer, whose messages the application receives and settles itself. */
     public Consumer consumer() throws InterruptedException {
         return client.adopt(new Consumer(connect(0, false)), Consumer::close);
     }

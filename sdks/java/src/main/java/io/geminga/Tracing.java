@@ -12,13 +12,15 @@ import java.util.Map;
 final class Tracing {
     private static final TextMapPropagator TRACE = W3CTraceContextPropagator.getInstance();
     private static final TextMapPropagator BAGGAGE = W3CBaggagePropagator.getInstance();
-    private static final TextMapGetter<Job> HEADERS = new TextMapGetter<>() {
+    private static final TextMapGetter<Carrier> HEADERS = new TextMapGetter<>() {
         @Override
-        public String get(Job job, String name) {
-            boolean ofBatch = name.equals("traceparent") && !job.delivery.getTraceparent().isEmpty();
-            return job.message.getHeadersOrDefault(name, ofBatch ? job.delivery.getTraceparent() : null);
+        public String get(Carrier carrier, String name) {
+            boolean ofBatch = name.equals("traceparent") && !carrier.parentOfBatch.isEmpty();
+            return carrier.message.getHeadersOrDefault(name, ofBatch ? carrier.parentOfBatch : null);
         }
     };
+
+    private record Carrier(geminga.v1.Message message, String parentOfBatch) {}
 
     private Tracing() {}
 
@@ -30,7 +32,9 @@ final class Tracing {
         return headers.isEmpty() ? message.wire : message.wire.toBuilder().putAllHeaders(headers).build();
     }
 
-    static Context extract(Job job) {
-        return BAGGAGE.extract(TRACE.extract(Context.root(), job, HEADERS), job, HEADERS);
+    /** The {@code traceparent} of its batch may be empty. */
+    static Context extract(geminga.v1.Message message, String parentOfBatch) {
+        var carrier = new Carrier(message, parentOfBatch);
+        return BAGGAGE.extract(TRACE.extract(Context.root(), carrier, HEADERS), carrier, HEADERS);
     }
 }

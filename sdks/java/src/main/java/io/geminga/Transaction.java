@@ -44,7 +44,7 @@ public final class Transaction implements AutoCloseable {
 
         /** Replaces {@code public/default}. The transaction may use any topic of the namespace's tenant. */
         public Builder namespace(String namespace) {
-            request.setNamespace(namespace.contains("/") ? namespace : "public/" + namespace);
+            request.setNamespace(Arguments.namespace(namespace));
             return this;
         }
 
@@ -66,6 +66,7 @@ public final class Transaction implements AutoCloseable {
             return this;
         }
 
+        /** Begins a transaction. The builder may be used again. */
         public Transaction begin() throws InterruptedException {
             // One of them may still have the transactional id.
             PostponedAborts.runOfThisThread();
@@ -100,7 +101,7 @@ public final class Transaction implements AutoCloseable {
     private final String id;
     private final long timeoutAt;
     private final Map<Producer, Producer> producers = new HashMap<>();
-    private final Map<WorkStream, List<Job>> accepted = new HashMap<>();
+    private final Map<Origin, List<Job>> accepted = new HashMap<>();
     private final List<CompletableFuture<?>> steps = new ArrayList<>();
     /** Fails with the first cause for which it cannot commit. */
     private final CompletableFuture<Void> doomed = new CompletableFuture<>();
@@ -153,12 +154,12 @@ public final class Transaction implements AutoCloseable {
 
     /** Acknowledges a message with the commit. After any other end it is redelivered, which counts an attempt. Call this before the work that may fail. */
     public void accept(Received message) {
-        step(message.stream.client, () -> {
+        step(message.origin.client(), () -> {
             synchronized (this) {
-                accepted.computeIfAbsent(message.stream, key -> new ArrayList<>()).add(message.job);
+                accepted.computeIfAbsent(message.origin, key -> new ArrayList<>()).add(message.job);
             }
             if (message.job.transaction == null) message.job.transaction = this;
-            return message.stream.settle(message.job, Verbs.ACCEPT.toBuilder().setTxn(id).build());
+            return message.origin.settle(message.job, Verbs.ACCEPT.toBuilder().setTxn(id).build());
         });
     }
 
@@ -279,8 +280,8 @@ public final class Transaction implements AutoCloseable {
         boolean isAlone = accepted.values().stream().mapToInt(List::size).sum() == 1;
         var report = Verbs.of(Verbs.failure(reason).setCounts(isAlone).addRanges(OffsetRange.getDefaultInstance())).toBuilder().setTxn(id);
         var calls = new ArrayList<CompletableFuture<?>>();
-        accepted.forEach((stream, jobs) -> jobs.stream().map(job -> job.source.segment()).distinct().forEach(segment -> {
-            var request = SettleRequest.newBuilder().setTopic(stream.open.getTopic()).setSubscription(stream.open.getSubscription());
+        accepted.forEach((origin, jobs) -> jobs.stream().map(job -> job.source.segment()).distinct().forEach(segment -> {
+            var request = SettleRequest.newBuilder().setTopic(origin.topic()).setSubscription(origin.subscription());
             calls.add(client.connection.once(SubscriberGrpc.getSettleMethod(), request.setSegment(segment).setSettle(report).build(), REPORT_MS));
         }));
         return CompletableFuture.allOf(calls.toArray(CompletableFuture<?>[]::new));
@@ -288,7 +289,7 @@ public final class Transaction implements AutoCloseable {
 
     private void fail(Throwable error) {
         synchronized (this) {
-            accepted.forEach(WorkStream::onAborted);
+            accepted.forEach(Origin::onAborted);
         }
         outcome.completeExceptionally(error);
     }

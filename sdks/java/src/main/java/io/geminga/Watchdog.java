@@ -77,10 +77,15 @@ final class Watchdog {
             if (slot.state == HandlerSlot.State.OVERDUE) {
                 slot.overdueMs += elapsedMs;
                 if (slot.overdueMs >= hungMs) onHung(slot);
-            } else if (slot.state == HandlerSlot.State.RUNNING && now - slot.startedAt >= limitMs) {
+            } else if (slot.state == HandlerSlot.State.RUNNING && now - slot.startedAt >= limitMs && !isExtended(slot, now)) {
                 onOverdue(slot);
             }
         }
+    }
+
+    /** An extension begins the processing time again, and lasts longer if it asks for more. The broker counts alike. */
+    private boolean isExtended(HandlerSlot slot, long now) {
+        return slot.jobs.stream().anyMatch(job -> job.extendedAt > 0 && now - job.extendedAt < Math.max(limitMs, job.extendedMs));
     }
 
     /** Deals with the new jobs that would wait for a hung handler. */

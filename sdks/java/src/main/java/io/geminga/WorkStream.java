@@ -18,7 +18,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /** Carries out {@link HeldWork} on a {@code Work} stream, which it reopens until it has left or is refused for good. Threads wait on its monitor for jobs. */
-final class WorkStream {
+final class WorkStream implements Origin {
     private static final long TICK_MS = 100;
     private static final int SILENT_TICKS = 30;
     private static final long POLL_MS = 5_000;
@@ -29,6 +29,8 @@ final class WorkStream {
     final OpenWork open;
     final CompletableFuture<Void> opened = new CompletableFuture<>();
     final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private final Metrics.Operation receiving;
+    private final Metrics.Operation settling;
     private final boolean hasBatchHandler;
     private final HeldWork work;
     private final Watchdog watchdog;
@@ -63,6 +65,23 @@ final class WorkStream {
         work = new HeldWork(open.getSerial(), Tasks.POOL);
         watchdog = new Watchdog(work, open.getProcessingMsMax());
         warnings = new SettingWarnings(open, handlers, this::warn);
+        receiving = client.metrics().receive(open.getTopic(), open.getSubscription());
+        settling = client.metrics().settle(open.getTopic(), open.getSubscription());
+    }
+
+    @Override
+    public Client client() {
+        return client;
+    }
+
+    @Override
+    public String topic() {
+        return open.getTopic();
+    }
+
+    @Override
+    public String subscription() {
+        return open.getSubscription();
     }
 
     void start() throws InterruptedException {
@@ -108,6 +127,7 @@ final class WorkStream {
         }
         var messages = new ArrayList<Received>(batch.size());
         batch.forEach(job -> messages.add(new Received(this, job)));
+        receiving.count(messages.size(), null);
         return messages;
     }
 
@@ -160,10 +180,14 @@ final class WorkStream {
         if (slot != null && !batch.isEmpty()) slot.begin(batch, now);
     }
 
-    synchronized CompletableFuture<Void> settle(Job job, Settle verb) {
+    @Override
+    public synchronized CompletableFuture<Void> settle(Job job, Settle verb) {
         if (isLeaving || isEnded) return CompletableFuture.failedFuture(stop);
         var result = new CompletableFuture<Void>();
-        work.settle(job, verb, result);
+        settling.time(result);
+        if (verb.hasAcceptUpTo()) work.acceptUpTo(job, result);
+        else if (verb.hasExtend()) work.extend(job, verb.getExtend().getLeaseMs(), Tasks.now(), result);
+        else work.settle(job, verb, result);
         requestWrite(0);
         onChange();
         return result;
@@ -185,7 +209,8 @@ final class WorkStream {
         onChange();
     }
 
-    synchronized void onAborted(List<Job> jobs) {
+    @Override
+    public synchronized void onAborted(List<Job> jobs) {
         work.onAborted(jobs);
         onChange();
     }
@@ -248,6 +273,7 @@ final class WorkStream {
     private synchronized void connect() {
         if (isEnded) return;
         var frame = open.toBuilder().setStreamNumber(work.queue.stream).addAllHeld(work.claims()).setOverdueHandlers(watchdog.overdue());
+        work.repeatExtensions(Tasks.now());
         if (opened.isDone()) frame.clearCreateAt().clearCreateTopic();
         var next = client.connection.new Call<>(WorkersGrpc.getWorkMethod(), CallOptions.DEFAULT, WorkFrame.newBuilder().setOpen(frame).build(), this::onReply);
         call = next;
@@ -331,6 +357,7 @@ final class WorkStream {
         if (isLeaving && failures >= 3 && !work.hasUnansweredSettles() && !work.hasJobsInWork()) {
             end(null);
         } else if (opened.isDone() ? error.retry() != Retry.NEVER || Errors.isTooOld(error) : awaitsPlace || Errors.isTransient(error)) {
+            receiving.onRetry(error);
             if (failures == 5) warn("reconnecting: " + error.getMessage());
             Tasks.after(failures++ == 0 ? 0 : Math.min(1_000, Errors.pauseMs(failures, error)), this::connect);
         } else {

@@ -14,6 +14,7 @@ public final class Worker implements AutoCloseable {
 
     private final WorkStream stream;
     private final long stopTimeoutMs;
+    private final Metrics.Operation processing;
     private final List<HandlerSlot> slots = new ArrayList<>();
     /** Whether the handlers returned in time, apart from the hung ones. */
     private final CompletableFuture<Boolean> drained = new CompletableFuture<>();
@@ -26,6 +27,7 @@ public final class Worker implements AutoCloseable {
     Worker(WorkStream stream, long stopTimeoutMs, int handlers, int batchMax, long batchWaitMs, Handler<List<Received>> handler) {
         this.stream = stream;
         this.stopTimeoutMs = stopTimeoutMs;
+        processing = stream.client.metrics().process(stream.topic(), stream.subscription());
         for (int i = 0; i < handlers; i++) {
             var slot = new HandlerSlot();
             slot.thread = new Thread(() -> {
@@ -119,6 +121,7 @@ public final class Worker implements AutoCloseable {
         Received first = batch.getFirst();
         boolean isBatch = batch.size() > 1;
         Throwable error = null;
+        long startedAt = processing.now();
         try {
             handler.handle(batch);
         } catch (Throwable thrown) {
@@ -127,6 +130,7 @@ public final class Worker implements AutoCloseable {
         slot.hasReturned = true;
         // An overdue handler's own error only says that it was interrupted.
         boolean isOverdue = slot.isOverdue();
+        processing.time(startedAt, isOverdue ? Reason.DEADLINE_EXCEEDED.name() : error == null ? null : "handler");
         String reason = isOverdue ? stream.overdueReason() : error == null ? Transaction.CLOSED : error.toString();
         aborts.run(reason);
         stream.onHandlerEnd(slot, error == null ? Verbs.ACCEPT_UNAWAITED : Verbs.failedAttempt(reason));

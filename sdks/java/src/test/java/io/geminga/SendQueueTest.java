@@ -122,6 +122,34 @@ class SendQueueTest {
     }
 
     @Test
+    void aFencedProducerSaysWhetherAMessageMayBeStoredAndSendsNoMore() {
+        queue = new SendQueue(SendRequest.newBuilder().setProducerName("p").setLayoutEpoch(1).setFirstSequence(1L << 61).build());
+        Send inDoubt = add("a", 9);
+        var first = queue.next(0);
+        assertEquals(List.of("p", 1L << 61), List.of(first.getProducerName(), first.getFirstSequence()));
+        queue.onError(lost);
+        Send later = add("b", 9);
+        queue.next(0);
+        respond(1, Sent.newBuilder().setReason("SEQUENCE_CONFLICT").build());
+        assertNull(queue.next(0));
+        assertInstanceOf(Indeterminate.class, inDoubt.error);
+        assertTrue(later.error.is(Reason.PRODUCER_FENCED));
+    }
+
+    @Test
+    void aMessageWithALostSchemaLeavesItsCallUnlessThatMayBeStored() {
+        var refusal = new Refused(Reason.SCHEMA_NOT_FOUND, "lost");
+        var sends = List.of(add("a", 9), add("b", 9));
+        queue.next(0);
+        queue.refuse(message -> message.getValue().toStringUtf8().equals("a") ? refusal : null);
+        assertEquals(refusal, sends.get(0).error);
+        assertEquals(List.of("b"), values(queue.next(0)));
+        queue.onError(lost);
+        queue.refuse(message -> refusal);
+        assertInstanceOf(Indeterminate.class, sends.get(1).error);
+    }
+
+    @Test
     void aTransactionRepeatsOnlyWhatWasNotStored() {
         queue = new SendQueue(SendRequest.newBuilder().setTxn("t").build());
         Send send = add("a", 9);

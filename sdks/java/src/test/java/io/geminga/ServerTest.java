@@ -14,53 +14,17 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.io.TempDir;
 
-/** The behaviour that is particular to Java, and the manual's examples. {@code scripts/sdks/java test} runs it. */
-@Tag("server")
-@EnabledIfEnvironmentVariable(named = "GEMINGA_PACKAGE", matches = ".+")
-class ServerTest {
+/** The behaviour that is particular to Java, and the manual's examples. */
+class ServerTest extends WithServer {
     @TempDir static Path directory;
-    private static Process server;
-    private static String address;
-
-    private final Client client = Client.builder(address).build();
-    private final String topic = UUID.randomUUID().toString();
-    private final Subscription queue = client.subscription(topic, "s").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST);
-
-    @BeforeAll
-    static void start() throws IOException {
-        var command = new ProcessBuilder(System.getenv("GEMINGA_EXECUTABLE"), "standalone", "--data-dir", directory.resolve("data").toString(),
-                "--listen", "127.0.0.1:0", "--health-listen", "127.0.0.1:0", "--kafka-listen", "off", "--pulsar-listen", "off", "--amqp-listen", "off",
-                "--rocketmq-listen", "off");
-        command.environment().keySet().removeIf(name -> name.startsWith("GEMINGA_"));
-        server = command.redirectError(directory.resolve("log").toFile()).start();
-        var ready = Pattern.compile("127\\.0\\.0\\.1:\\d+").matcher(String.valueOf(server.inputReader().readLine()));
-        assertTrue(ready.find(), Files.readString(directory.resolve("log")));
-        address = ready.group();
-    }
-
-    @AfterAll
-    static void stop() throws InterruptedException {
-        server.destroyForcibly().waitFor();
-    }
-
-    @AfterEach
-    void close() {
-        client.close();
-    }
 
     private static List<String> all(String pattern, String text) {
         return Pattern.compile(pattern).matcher(text).results().map(found -> found.group(1)).toList();
@@ -70,13 +34,17 @@ class ServerTest {
     private static List<String> examples() throws IOException {
         Path docs = Path.of(System.getProperty("checkout"), "docs");
         var pages = new ArrayList<Path>();
-        for (String name : List.of("java", "queues", "requests", "schemas")) pages.add(docs.resolve("clients/" + name + ".md"));
+        for (String name : List.of("java", "queues", "requests", "schemas", "transactional-messages")) pages.add(docs.resolve("clients/" + name + ".md"));
         try (var guides = Files.list(docs.resolve("guides"))) {
             pages.addAll(guides.sorted().toList());
         }
         var examples = new ArrayList<String>();
-        for (Path page : pages) examples.addAll(all("(?s)```java\n(.*?)```", Files.readString(page).replace("127.0.0.1:8650", address)));
+        for (Path page : pages) examples.addAll(blocks(page));
         return examples;
+    }
+
+    private static List<String> blocks(Path page) throws IOException {
+        return all("(?s)```java\n(.*?)```", Files.readString(page).replace("http://127.0.0.1:8650", address));
     }
 
     /** The first program, which goes on with the fragments that run until SIGTERM, or with the others. */
@@ -89,8 +57,12 @@ class ServerTest {
     }
 
     private static Process run(String source) throws IOException {
+        return run(source, System.getProperty("java.class.path"));
+    }
+
+    private static Process run(String source, String classPath) throws IOException {
         Path file = Files.writeString(Files.createTempFile(directory, "Example", ".java"), source);
-        return new ProcessBuilder("java", "-XX:TieredStopAtLevel=1", "-cp", System.getenv("GEMINGA_PACKAGE") + "/*", file.toString())
+        return new ProcessBuilder("java", "-XX:TieredStopAtLevel=1", "-cp", classPath, file.toString())
                 .directory(directory.toFile()).redirectError(ProcessBuilder.Redirect.INHERIT).start();
     }
 
@@ -101,6 +73,24 @@ class ServerTest {
         try {
             assertEquals(0, program.waitFor());
             assertEquals(all("// prints: (.*)", source), program.inputReader().lines().toList());
+        } finally {
+            program.destroyForcibly();
+        }
+    }
+
+    @Test
+    void theReadmesProgramRunsWithoutTheOptionalLibrariesAndASerdeNamesItsOwn() throws Exception {
+        String source = blocks(Path.of(System.getProperty("checkout"), "sdks/java/README.md")).getFirst().replace("\"orders\"", "\"" + topic + "\"")
+                .replaceFirst("(\\s*}){3}\\s*$", """
+
+                        for (Runnable serde : new Runnable[] {() -> Serde.json(String.class), () -> Serde.avro(String.class)}) {
+                            try { serde.run(); } catch (IllegalStateException error) { System.out.println(error.getMessage()); }
+                        }}}}""");
+        Process program = run(source, System.getenv("GEMINGA_PACKAGE") + "/*");
+        try {
+            assertEquals(0, program.waitFor());
+            String output = program.inputReader().lines().collect(Collectors.joining("|"));
+            assertTrue(output.matches("hello[|].*jackson-databind.*[|].*org.apache.avro:avro"), output);
         } finally {
             program.destroyForcibly();
         }

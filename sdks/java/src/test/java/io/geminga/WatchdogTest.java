@@ -108,6 +108,23 @@ class WatchdogTest implements Watchdog.Listener {
     }
 
     @Test
+    void anExtensionRestartsTheTimeOrAppliesItsOwnAndIsRepeatedOnANewStream() {
+        arrive(7, "k");
+        Job job = slots.get(0).jobs.get(0);
+        pass(900);
+        work.extend(job, 0, now, null);
+        pass(900);
+        work.extend(job, 5_000, now, null);
+        pass(4_900);
+        assertEquals(HandlerSlot.State.RUNNING, slots.get(0).state);
+        work.onBroken();
+        work.repeatExtensions(now);
+        assertEquals(100, work.flows(Flow.getDefaultInstance()).get(0).getSettlesList().getLast().getSettle().getExtend().getLeaseMs());
+        pass(100);
+        assertEquals(HandlerSlot.State.OVERDUE, slots.get(0).state);
+    }
+
+    @Test
     void aPauseOfTheProcessMakesNoHandlerHung() {
         arrive(7, "k");
         watchdog.sweep(60_000);

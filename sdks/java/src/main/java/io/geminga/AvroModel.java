@@ -1,0 +1,156 @@
+package io.geminga;
+
+import java.io.IOException;
+import java.lang.reflect.Constructor;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.RecordComponent;
+import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.apache.avro.AvroRuntimeException;
+import org.apache.avro.Conversions;
+import org.apache.avro.Schema;
+import org.apache.avro.data.TimeConversions;
+import org.apache.avro.io.DatumReader;
+import org.apache.avro.io.ResolvingDecoder;
+import org.apache.avro.reflect.AvroName;
+import org.apache.avro.reflect.ReflectData;
+import org.apache.avro.reflect.ReflectDatumReader;
+import org.apache.avro.specific.SpecificData;
+import org.apache.avro.specific.SpecificRecord;
+
+/**
+ * Avro's reflection for one type of the application. Avro cannot construct a Java record, and loads a class by its name only if a global setting trusts it. This
+ * model knows the classes of its type instead. A writer's schema never chooses a class.
+ */
+final class AvroModel extends ReflectData {
+    /** The constructor of a record, and the position of each field among its arguments. */
+    private record Canonical(Constructor<?> constructor, Map<String, Integer> positions, List<Object> blanks) {}
+
+    private static final ClassValue<Canonical> RECORDS = new ClassValue<>() {
+        @Override
+        protected Canonical computeValue(Class<?> type) {
+            RecordComponent[] components = type.getRecordComponents();
+            var positions = new HashMap<String, Integer>();
+            try {
+                for (int i = 0; i < components.length; i++) {
+                    AvroName renamed = type.getDeclaredField(components[i].getName()).getAnnotation(AvroName.class);
+                    positions.put(renamed == null ? components[i].getName() : renamed.value(), i);
+                }
+                Constructor<?> constructor = type.getDeclaredConstructor(Stream.of(components).map(RecordComponent::getType).toArray(Class<?>[]::new));
+                constructor.setAccessible(true);
+                return new Canonical(constructor, positions, Stream.of(components).map(one -> blank(one.getType())).toList());
+            } catch (ReflectiveOperationException error) {
+                throw new AvroRuntimeException(error);
+            }
+        }
+    };
+
+    /** By the full names of their schemas. */
+    private final Map<String, Class<?>> classes = new ConcurrentHashMap<>();
+
+    private AvroModel(ClassLoader loader) {
+        super(loader);
+    }
+
+    static <T> Serde<T> serde(Class<T> type) {
+        var model = new AvroModel(type.getClassLoader());
+        if (SpecificRecord.class.isAssignableFrom(type)) {
+            SpecificData.getForClass(type).getConversions().forEach(model::addLogicalTypeConversion);
+        } else {
+            model.addLogicalTypeConversion(new TimeConversions.TimestampMicrosConversion());
+            model.addLogicalTypeConversion(new TimeConversions.DateConversion());
+            model.addLogicalTypeConversion(new Conversions.UUIDConversion());
+        }
+        Schema schema = model.getSchema(type);
+        model.addGenerated(schema, new LinkedHashSet<>());
+        return AvroSerde.with(schema, model);
+    }
+
+    @Override
+    protected Schema createSchema(Type type, Map<String, Schema> names) {
+        Schema schema = super.createSchema(type, names);
+        if (type instanceof Class<?> named && isNamed(schema)) classes.putIfAbsent(schema.getFullName(), named);
+        return schema;
+    }
+
+    /** Reflection does not look into a generated class, whose schema names the classes that it uses. */
+    private void addGenerated(Schema schema, Set<String> seen) {
+        if (isNamed(schema)) {
+            if (!seen.add(schema.getFullName())) return;
+            classes.computeIfAbsent(schema.getFullName(), name -> generated(schema));
+        }
+        switch (schema.getType()) {
+            case RECORD -> schema.getFields().forEach(field -> addGenerated(field.schema(), seen));
+            case UNION -> schema.getTypes().forEach(branch -> addGenerated(branch, seen));
+            case ARRAY -> addGenerated(schema.getElementType(), seen);
+            case MAP -> addGenerated(schema.getValueType(), seen);
+            default -> { }
+        }
+    }
+
+    private Class<?> generated(Schema schema) {
+        try {
+            return Class.forName(getClassName(schema), false, getClassLoader());
+        } catch (ClassNotFoundException generic) {
+            return null;
+        }
+    }
+
+    /** Returns null, zero or false, for a component that the schema leaves out. */
+    private static Object blank(Class<?> type) {
+        return java.lang.reflect.Array.get(java.lang.reflect.Array.newInstance(type, 1), 0);
+    }
+
+    private static boolean isNamed(Schema schema) {
+        return schema.getType() == Schema.Type.RECORD || schema.getType() == Schema.Type.ENUM || schema.getType() == Schema.Type.FIXED;
+    }
+
+    @Override
+    public Class<?> getClass(Schema schema) {
+        Class<?> known = isNamed(schema) && schema.getLogicalType() == null ? classes.get(schema.getFullName()) : null;
+        return known != null ? known : super.getClass(schema);
+    }
+
+    @Override
+    public DatumReader<Object> createDatumReader(Schema writer, Schema reader) {
+        return new Binder(writer, reader);
+    }
+
+    private final class Binder extends ReflectDatumReader<Object> {
+        Binder(Schema writer, Schema reader) {
+            super(writer, reader, AvroModel.this);
+        }
+
+        @Override
+        protected Object readRecord(Object old, Schema expected, ResolvingDecoder in) throws IOException {
+            Class<?> type = classes.get(expected.getFullName());
+            if (type == null || !type.isRecord()) return super.readRecord(old, expected, in);
+            Canonical canonical = RECORDS.get(type);
+            Object[] arguments = canonical.blanks.toArray();
+            for (Schema.Field field : in.readFieldOrder()) arguments[canonical.positions.get(field.name())] = read(null, field.schema(), in);
+            try {
+                return canonical.constructor.newInstance(arguments);
+            } catch (ReflectiveOperationException error) {
+                throw new AvroRuntimeException(error instanceof InvocationTargetException ? error.getCause() : error);
+            }
+        }
+
+        @Override
+        protected Object newArray(Object old, int size, Schema schema) {
+            Class<?> element = classes.get(schema.getElementType().getFullName());
+            return switch (schema.getProp(CLASS_PROP)) {
+                case "java.util.List", "java.util.Collection", "java.util.ArrayList" -> new ArrayList<>();
+                case "java.util.Set", "java.util.HashSet", "java.util.LinkedHashSet" -> new LinkedHashSet<>();
+                case String array when element != null && array.equals(element.arrayType().getName()) -> java.lang.reflect.Array.newInstance(element, size);
+                case null, default -> super.newArray(old, size, schema);
+            };
+        }
+    }
+}

@@ -1,0 +1,78 @@
+package io.geminga;
+
+import com.github.victools.jsonschema.generator.Option;
+import com.github.victools.jsonschema.generator.OptionPreset;
+import com.github.victools.jsonschema.generator.SchemaGenerator;
+import com.github.victools.jsonschema.generator.SchemaGeneratorConfigBuilder;
+import com.github.victools.jsonschema.generator.SchemaVersion;
+import com.github.victools.jsonschema.module.jackson.JacksonOption;
+import com.github.victools.jsonschema.module.jackson.JacksonSchemaModule;
+import java.util.List;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.databind.ObjectReader;
+import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.json.JsonMapper;
+
+/**
+ * Values as JSON, by Jackson. It also reads values that name no schema. In a generated schema, the fields of primitive types and those that Jackson's annotation
+ * requires are required, and the others may be null.
+ *
+ * @param <T> the type of the values
+ */
+public final class JsonSerde<T> implements Serde<T> {
+    private final ObjectReader reader;
+    private final ObjectWriter writer;
+    private final Schema schema;
+
+    private JsonSerde(Class<T> type, ObjectMapper mapper, Schema schema) {
+        reader = mapper.readerFor(type);
+        writer = mapper.writerFor(type);
+        this.schema = schema;
+    }
+
+    /** Returns a serde with Jackson's defaults, and the schema of the type. */
+    public static <T> Serde<T> of(Class<T> type) {
+        return of(type, JsonMapper.shared());
+    }
+
+    /** Returns a serde with this mapper. The schema follows the type and its annotations, and not the mapper's settings, such as a naming strategy. */
+    public static <T> Serde<T> of(Class<T> type, ObjectMapper mapper) {
+        return of(type, mapper, Schema.json(schemaOf(type)));
+    }
+
+    /** Returns a serde that registers this JSON Schema instead of a generated one. */
+    public static <T> Serde<T> of(Class<T> type, ObjectMapper mapper, Schema schema) {
+        return new JsonSerde<>(type, mapper, schema);
+    }
+
+    private static String schemaOf(Class<?> type) {
+        var config = new SchemaGeneratorConfigBuilder(SchemaVersion.DRAFT_2020_12, OptionPreset.PLAIN_JSON)
+                .with(Option.NULLABLE_FIELDS_BY_DEFAULT, Option.MAP_VALUES_AS_ADDITIONAL_PROPERTIES)
+                .with(new JacksonSchemaModule(JacksonOption.RESPECT_JSONPROPERTY_REQUIRED, JacksonOption.FLATTENED_ENUMS_FROM_JSONVALUE,
+                        JacksonOption.FLATTENED_ENUMS_FROM_JSONPROPERTY));
+        config.forFields().withRequiredCheck(field -> field.getDeclaredType().isPrimitive());
+        // Jackson writes bytes as base64.
+        config.forFields().withTargetTypeOverridesResolver(field ->
+                field.getType().getErasedType() == byte[].class ? List.of(field.getContext().resolve(String.class)) : null);
+        return new SchemaGenerator(config.build()).generateSchema(type).toString();
+    }
+
+    @Override
+    public Definition definition() {
+        return new Definition(schema);
+    }
+
+    @Override
+    public byte[] encode(T value) {
+        return writer.writeValueAsBytes(value);
+    }
+
+    @Override
+    public Decoder<T> decoder(Written written) {
+        // Pulsar's JSON and string types are JSON too.
+        if (written != null && written.schema().typeName().matches("AVRO|PROTOBUF")) {
+            throw new IllegalArgumentException("it is " + written.schema().typeName() + ", not JSON");
+        }
+        return reader::readValue;
+    }
+}
