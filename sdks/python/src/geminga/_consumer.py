@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from ._gathering import BatchLimits, awaited, batch, one
 from ._inbox import Ended, Inbox
-from ._message import Message, Received
+from ._message import Message, Received, held_by
 from ._names import no_timedelta
 from ._pending import Outcome
 from ._pool import Pool
@@ -16,6 +16,7 @@ _TURN = 256  # messages handed out before other tasks get the loop
 
 class Source[M: Message](Part):
     _kind: type[M]
+    _settles = False
 
     def __init__(self, session: Session, inbox: Inbox, client: object, topic: str) -> None:
         super().__init__(session, inbox, client)
@@ -34,7 +35,9 @@ class Source[M: Message](Part):
         if self._handed_out % _TURN == 0:
             await asyncio.sleep(0)
         if isinstance(taken := self._inbox.take(self._kind), Outcome):
-            return await awaited(one(self._inbox, self._kind, timeout))
+            taken = await awaited(one(self._inbox, self._kind, timeout))
+        if self._settles:
+            taken._consumer = self
         return taken
 
     def stop(self) -> None:
@@ -57,7 +60,7 @@ class Source[M: Message](Part):
 class Consumer(Source[Received]):
     """Consumes a subscription. Closing it ends iteration and returns unsettled messages to the broker."""
 
-    _kind = Received
+    _kind, _settles = Received, True
 
     async def run(
         self, handler: Callable[[Received], Awaitable[object]], *, concurrency: int = 16, stop_timeout: float = 30
@@ -84,7 +87,7 @@ class Consumer(Source[Received]):
         Raises TimeoutError if none arrives within `timeout` seconds. Cancelling loses no message and uses no attempt.
         """
         await asyncio.sleep(0)
-        return await awaited(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout))
+        return held_by(self, await awaited(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout)))
 
     async def run_batches(
         self,

@@ -59,7 +59,9 @@ class Origin:
 class Message:
     """A stored message."""
 
-    __slots__ = ("offset", "value", "is_null", "_encoded", "_record", "_origin", "_hold")
+    __slots__ = ("offset", "value", "is_null", "_encoded", "_record", "_origin", "_hold", "_consumer")
+    _consumer: object
+    """Keeps the consumer from being closed as garbage until the message is settled."""
 
     def __init__(self, origin: Origin, offset: int, encoded: bytes, hold: Hold | None = None) -> None:
         try:
@@ -151,7 +153,10 @@ class Held(Message):
 
     def _settle(self, ask: Ask) -> Pending[None]:
         assert self._origin.settler is not None and self._hold is not None
-        return self._origin.settler.settle(self._hold, ask)
+        pending = self._origin.settler.settle(self._hold, ask)
+        if ask.verb != "extend":
+            self._consumer = None  # closing waits for the answer
+        return pending
 
     def _reply(self, value: Data | None, key: Data | None, headers: Headers | None) -> Coroutine[Any, Any, bool]:
         assert self._origin.settler is not None
@@ -163,6 +168,12 @@ class Held(Message):
             self._settle(ACCEPT if error is None else release_failed(error))
         if isinstance(error, Exception):  # not cancellation or Ctrl-C
             failures.tell(repr(self), self.attempt, error, with_traceback)
+
+
+def held_by[H: Held](consumer: object, messages: list[H]) -> list[H]:
+    for message in messages:
+        message._consumer = consumer
+    return messages
 
 
 def _shortened(reason: str) -> str:

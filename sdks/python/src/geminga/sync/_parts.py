@@ -9,7 +9,7 @@ from .. import _consumer, _message, _producer
 from .._exit import wait_or_report
 from .._gathering import BatchLimits, batch, blocked, one
 from .._inbox import Ended
-from .._message import Held, Message
+from .._message import Held, Message, held_by
 from .._names import no_timedelta
 from .._outbox import Blocked, Receipt
 from .._pending import Outcome, Pending
@@ -159,6 +159,7 @@ class Producer(_Opened):
 
 class _Source[M: Message](_Opened):
     _kind: type[M]
+    _settles = False
 
     def __init__(self, source: _consumer.Source[Any]) -> None:
         super().__init__(source)
@@ -173,7 +174,9 @@ class _Source[M: Message](_Opened):
         if timeout is not None:
             no_timedelta("timeout", timeout)
         if isinstance(taken := self._inbox.take(self._kind), Outcome):
-            return blocked(one(self._inbox, self._kind, timeout))
+            taken = blocked(one(self._inbox, self._kind, timeout))
+        if self._settles:
+            taken._consumer = self
         return taken
 
     def stop(self) -> None:
@@ -196,7 +199,7 @@ class _Source[M: Message](_Opened):
 class Consumer(_Source[Received]):
     """Consumes a subscription. Closing it ends iteration and returns unsettled messages to the broker."""
 
-    _kind = Received
+    _kind, _settles = Received, True
 
     def run(self, handler: Callable[[Received], object], *, concurrency: int = 16, stop_timeout: float = 30) -> None:
         """As `geminga.Consumer.run`, in `concurrency` threads.
@@ -209,7 +212,7 @@ class Consumer(_Source[Received]):
 
     def receive_batch(self, messages_max: int, wait: float, *, timeout: float | None = None) -> list[Received]:
         """Returns 1 to `messages_max` messages, as `geminga.Consumer.receive_batch`."""
-        return blocked(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout))
+        return held_by(self, blocked(batch(self._inbox, Received, BatchLimits.of(messages_max, wait), timeout)))
 
     def run_batches(
         self, handler: Callable[[list[Received]], object], messages_max: int, wait: float, *, stop_timeout: float = 30
