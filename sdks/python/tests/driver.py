@@ -367,6 +367,30 @@ class Driver:
         verdict = await self.objects[request["registry"]].check(request["subject"], schema(request))
         return {"compatible": verdict.compatible, "problems": len(verdict.problems)}
 
+    async def send_typed(self, request: Json) -> Json:
+        from formats import FORMATS  # not at the start, since most rows need none of its libraries
+
+        kind, serde = FORMATS[request["format"]]
+        async with self.client.typed(request["topic"], serde).producer() as producer:
+            receipt = await producer.send(kind(**request["order"]), key=decoded(request.get("key")))
+        return {"segment": receipt.segment, "offset": receipt.offset, "duplicate": receipt.duplicate}
+
+    async def receive_typed(self, request: Json) -> Json:
+        from formats import FORMATS
+
+        orders: list[Json] = []
+
+        async def handle(order: Any, message: geminga.Received) -> None:
+            orders.append({"id": order.id, "customer": order.customer, "items": [*order.items], "total": order.total})
+            if len(orders) >= request["count"]:
+                consumer.stop()
+
+        typed, shared = self.client.typed(request["topic"], FORMATS[request["format"]][1]), geminga.Settings("shared")
+        given = options(request, "topic", "subscription")
+        async with self.client.consumer(**given, start="earliest", settings=shared) as consumer:
+            await consumer.run(typed.handler(handle), concurrency=1)
+        return {"orders": orders}
+
     async def close(self, request: Json) -> None:
         part = self.objects[request["object"]]
         await (self.in_turn(request["object"], part.close()) if isinstance(part, geminga.Producer) else part.close())

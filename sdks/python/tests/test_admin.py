@@ -3,9 +3,9 @@
 from dataclasses import asdict
 
 import pytest
-from conftest import publish
+from conftest import TIMEOUT, eventually, publish
 
-from geminga import QueueSettings, Settings
+from geminga import DeadLetterFilter, QueueSettings, Settings
 from geminga.reasons import InvalidRequest
 from geminga.sync import Client
 from geminga.v1.common_pb2 import SUBSCRIPTION_TYPE_FAILOVER, Policies
@@ -22,6 +22,27 @@ def test_a_check_of_policies_says_what_they_would_delete_and_sets_none(client: C
     [checked] = client.admin.check_policies(topic, Policies(retention_ms=0))
     assert (checked.topic, checked.deleted_messages) == (topic, 3)
     assert not client.admin.get_policies(topic).own.HasField("retention_ms")
+
+
+def test_dead_letters_are_listed_replayed_and_discarded_over_all_pages(client: Client, topic: str) -> None:
+    count, admin, short = 205, client.admin, topic.rpartition("/")[2]
+    with client.producer(topic) as producer:
+        for number in range(count):
+            producer.enqueue("v", key=str(number))
+    with client.consumer(topic, "work", start="earliest", settings=Settings("shared")) as consumer:
+        for _ in range(count):
+            consumer.receive(TIMEOUT).reject("bad", wait=False)
+        eventually(lambda: len(admin.list_dead_letters(short, "work", messages_max=1000)) == count)
+        assert len(admin.list_dead_letters(short, "work", messages_max=3)) == 3
+        [seventh] = admin.list_dead_letters(short, "work", filter=DeadLetterFilter(key="7"))
+        assert (seventh.key, seventh.value, seventh.origin) == (b"7", b"v", "0:7") and "bad" in seventh.reason
+        assert admin.replay_dead_letters(short, "work", filter=DeadLetterFilter(ids=[seventh.id])) == 1
+        with consumer.receive(TIMEOUT) as again:
+            assert again.key == b"7"
+    with pytest.raises(InvalidRequest):  # a filter without a condition is a mistake, and not "all"
+        admin.discard_dead_letters(short, "work", filter=DeadLetterFilter())
+    assert admin.discard_dead_letters(short, "work") == count - 1
+    eventually(lambda: not admin.list_dead_letters(short, "work"))
 
 
 def test_an_update_changes_only_the_fields_that_it_names(client: Client, topic: str) -> None:

@@ -22,6 +22,15 @@ ROUND_TRIP = """
     from geminga.v1 import publisher_pb2_grpc
     from geminga.admin.v1 import admin_pb2_grpc
     assert geminga.__file__.startswith(sys.prefix)
+    from geminga.sync import testing
+    missing = lambda: geminga.serde.json(int), lambda: geminga.serde.avro(int), testing.container
+    for extra, use in zip(("json", "avro", "testcontainers"), missing):
+        try:
+            use()
+        except ModuleNotFoundError as error:
+            assert f"install geminga[{extra}]" in str(error)
+        else:
+            assert False, extra
     with geminga.sync.Client(SERVER) as client:
         for compression in ("lz4", "zstd"):
             client.producer(TOPIC, compression=compression).send("hello " * 100, key="k")
@@ -53,11 +62,22 @@ def test_it_installs_outside_the_checkout_and_works(source: str, server: str, to
     assert run(ROUND_TRIP, server, topic, python, tmp_path) == "600 600\n"
 
 
+def test_a_program_without_typed_values_or_metrics_loads_none_of_their_libraries(server: str, topic: str) -> None:
+    source = """
+        import sys, geminga.testing
+        with geminga.sync.Client(SERVER) as client:
+            client.producer(TOPIC).send("one")
+            client.consumer(TOPIC, "work", start="earliest").receive().accept()
+        print(sys.modules.keys() & {"pydantic", "fastavro", "testcontainers", "opentelemetry.sdk"})
+    """
+    assert run(source, server, topic) == "set()\n"
+
+
 def examples_of_the_manual(workers: bool) -> list[str]:
     """Those that run until SIGTERM, or the others. One that opens no client gets the frame."""
     names = ("python", "queues", "requests", "schemas", "transactional-messages")
     pages = [ROOT / f"docs/clients/{name}.md" for name in names]
-    pages += [*sorted(ROOT.glob("docs/guides/*.md")), ROOT / "README.md"]
+    pages += [*sorted(ROOT.glob("docs/guides/*.md")), ROOT / "README.md", SDK / "README.md"]
     # An indented block is an excerpt of a class, which test_half.py checks.
     blocks = re.findall(r"^```python\n(\S.*?)^```", "".join(page.read_text() for page in pages), re.M | re.S)
     examples = [block if "Client(" in block else FRAME + textwrap.indent(block, "    ") for block in blocks]

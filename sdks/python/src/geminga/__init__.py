@@ -7,11 +7,12 @@ async with geminga.Client("http://127.0.0.1:8650") as client:
 ```
 """
 
-from . import reasons, sync
+from . import reasons, serde, sync
 from ._admin import Admin
 from ._checker import Decision, HalfMessage
 from ._client import Client
 from ._consumer import Consumer, Reader
+from ._dead_letters import DeadLetter, DeadLetterFilter
 from ._errors import (
     Closed,
     Damaged,
@@ -23,6 +24,7 @@ from ._errors import (
     Refused,
     Retry,
     Unavailable,
+    Undecodable,
     Unsupported,
 )
 from ._framing import SchemaWriter
@@ -37,6 +39,7 @@ from ._request import Reply
 from ._schemas import Payload, Schema, Schemas
 from ._settings import Offset, Position, QueueSettings, Settings, TimeMs
 from ._transaction import Transaction
+from ._typed import Typed, TypedProducer
 from .v1.common_pb2 import Policies
 
 __all__ = [
@@ -44,6 +47,8 @@ __all__ = [
     "Message", "Received", "Reply", "Receipt", "Pending", "Peeked", "key_hash",
     "HalfProducer", "HalfMessage", "Decision",
     "Schemas", "Schema", "SchemaWriter", "Payload",
+    "Typed", "TypedProducer", "serde", "Undecodable",
+    "DeadLetter", "DeadLetterFilter",
     "Settings", "QueueSettings", "Policies", "Position", "Offset", "TimeMs",
     "GemingaError", "Retry", "Refused", "reasons",
     "Unavailable", "NotSent", "Indeterminate", "NotHeld", "Closed", "Forked", "Damaged", "Unsupported",

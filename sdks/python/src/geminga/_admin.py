@@ -1,4 +1,4 @@
-"""Tenants, namespaces, topics, subscriptions and policies. Answers are the messages of `geminga.admin.v1`."""
+"""Tenants, namespaces, topics, subscriptions, dead letters and policies. Most answers are of `geminga.admin.v1`."""
 
 from collections.abc import Iterable
 from typing import Literal, Unpack
@@ -6,12 +6,14 @@ from typing import Literal, Unpack
 from google.protobuf.message import Message as Proto
 
 from ._changes import Changes, changed
+from ._dead_letters import DeadLetter, DeadLetterFilter, dead_letter, filter_on_the_wire
 from ._errors import Damaged
-from ._names import name, namespace_name, topic_name, unsigned
+from ._names import name, namespace_name, positive, topic_name, unsigned
 from ._queues import ignored
 from ._session import Session
 from ._settings import STARTS, QueueSettings, Settings, Start, choice, queue_on_the_wire, settings_on_the_wire
 from .admin.v1 import admin_pb2 as wire
+from .admin.v1 import console_pb2 as console
 from .reasons import InvalidRequest
 from .v1.common_pb2 import PARTITIONER_KAFKA, PARTITIONER_PULSAR, PARTITIONER_UNSPECIFIED, Policies
 
@@ -24,6 +26,7 @@ _Listing = (
 )
 
 _PAGE_ITEMS, _PAGES_MAX = 500, 2_000
+_PAGE_LETTERS = 200
 _PARTITIONERS = {"ranges": PARTITIONER_UNSPECIFIED, "kafka": PARTITIONER_KAFKA, "pulsar": PARTITIONER_PULSAR}
 
 
@@ -33,9 +36,9 @@ class Admin:
     def __init__(self, session: Session, client: object) -> None:
         self._session, self._client = session, client
 
-    async def _call[R: Proto](self, request: Proto, reply: type[R]) -> R:
+    async def _call[R: Proto](self, request: Proto, reply: type[R], service: str = "Admin") -> R:
         method = type(request).__name__.removesuffix("Request")
-        return await self._session.call(f"/geminga.admin.v1.Admin/{method}", request, reply)
+        return await self._session.call(f"/geminga.admin.v1.{service}/{method}", request, reply)
 
     async def _configure(
         self, request: wire.CreateSubscriptionRequest | wire.UpdateSubscriptionRequest
@@ -65,32 +68,40 @@ class Admin:
         raise Damaged(f"a listing does not end after {_PAGES_MAX} pages")
 
     async def create_tenant(self, tenant: str) -> wire.Tenant:
+        """Creates a tenant."""
         return await self._call(wire.CreateTenantRequest(name=name("tenant", tenant)), wire.Tenant)
 
     async def list_tenants(self) -> list[wire.Tenant]:
+        """The tenants."""
         pages = await self._pages(wire.ListTenantsRequest(), wire.ListTenantsResponse)
         return [tenant for page in pages for tenant in page.tenants]
 
     async def describe_tenant(self, tenant: str) -> wire.Tenant:
+        """One tenant."""
         return await self._call(wire.DescribeTenantRequest(name=name("tenant", tenant)), wire.Tenant)
 
     async def delete_tenant(self, tenant: str) -> None:
+        """Deletes a tenant that has no namespaces."""
         await self._call(wire.DeleteTenantRequest(name=name("tenant", tenant)), wire.DeleteTenantResponse)
 
     async def create_namespace(self, namespace: str, *, auto_create_topics: bool | None = None) -> wire.Namespace:
+        """Creates `tenant/namespace`. With `auto_create_topics`, producers may create its topics."""
         request = wire.CreateNamespaceRequest(name=namespace_name(namespace))
         if auto_create_topics is not None:
             request.auto_create_topics = auto_create_topics
         return await self._call(request, wire.Namespace)
 
     async def list_namespaces(self, tenant: str = "public") -> list[wire.Namespace]:
+        """All namespaces of a tenant."""
         request = wire.ListNamespacesRequest(tenant=name("tenant", tenant))
         return [one for page in await self._pages(request, wire.ListNamespacesResponse) for one in page.namespaces]
 
     async def describe_namespace(self, namespace: str) -> wire.Namespace:
+        """One namespace."""
         return await self._call(wire.DescribeNamespaceRequest(name=namespace_name(namespace)), wire.Namespace)
 
     async def delete_namespace(self, namespace: str) -> None:
+        """Deletes a namespace that has no topics, with its schema registry."""
         await self._call(wire.DeleteNamespaceRequest(name=namespace_name(namespace)), wire.DeleteNamespaceResponse)
 
     async def create_topic(
@@ -137,13 +148,16 @@ class Admin:
         return await self._call(request, wire.SplitSegmentResponse)
 
     async def list_topics(self, namespace: str = "public/default") -> list[wire.Topic]:
+        """All topics of a namespace."""
         request = wire.ListTopicsRequest(namespace=namespace_name(namespace))
         return [topic for page in await self._pages(request, wire.ListTopicsResponse) for topic in page.topics]
 
     async def describe_topic(self, topic: str) -> wire.Topic:
+        """One topic, with its segments."""
         return await self._call(wire.DescribeTopicRequest(name=topic_name(topic)), wire.Topic)
 
     async def delete_topic(self, topic: str) -> None:
+        """Deletes a topic with its messages and subscriptions."""
         await self._call(wire.DeleteTopicRequest(name=topic_name(topic)), wire.DeleteTopicResponse)
 
     async def create_subscription(
@@ -155,6 +169,7 @@ class Admin:
         settings: Settings | None = None,
         queue: QueueSettings | None = None,
     ) -> wire.Subscription:
+        """Creates a subscription, which keeps the messages from `start` on until they are settled."""
         request = wire.CreateSubscriptionRequest(
             topic=topic_name(topic),
             name=name("subscription", subscription),
@@ -165,12 +180,14 @@ class Admin:
         return await self._configure(request)
 
     async def list_subscriptions(self, topic: str) -> list[wire.Subscription]:
+        """All subscriptions of a topic."""
         pages = await self._pages(
             wire.ListSubscriptionsRequest(topic=topic_name(topic)), wire.ListSubscriptionsResponse
         )
         return [subscription for page in pages for subscription in page.subscriptions]
 
     async def describe_subscription(self, topic: str, subscription: str) -> wire.Subscription:
+        """One subscription, with its settings and its position in each segment."""
         request = wire.DescribeSubscriptionRequest(topic=topic_name(topic), name=name("subscription", subscription))
         return await self._call(request, wire.Subscription)
 
@@ -215,6 +232,7 @@ class Admin:
         return list((await self._call(request, wire.SkipBarrierResponse)).segments)
 
     async def delete_subscription(self, topic: str, subscription: str) -> None:
+        """Deletes a subscription with its backlog."""
         request = wire.DeleteSubscriptionRequest(topic=topic_name(topic), name=name("subscription", subscription))
         await self._call(request, wire.DeleteSubscriptionResponse)
 
@@ -223,6 +241,61 @@ class Admin:
         return sum(
             cursor.backlog_messages for cursor in (await self.describe_subscription(topic, subscription)).cursors
         )
+
+    async def list_dead_letters(
+        self, topic: str, subscription: str, *, filter: DeadLetterFilter | None = None, messages_max: int = 100
+    ) -> list[DeadLetter]:
+        """The dead letters of a subscription that were neither replayed nor discarded: by segment, the oldest first."""
+        request = console.ListDeadLettersRequest(
+            topic=topic_name(topic), subscription=name("subscription", subscription), filter=filter_on_the_wire(filter)
+        )
+        letters: list[DeadLetter] = []
+        while len(letters) < positive("messages_max", messages_max):
+            request.page_size = min(messages_max - len(letters), _PAGE_LETTERS)
+            page = await self._call(request, console.ListDeadLettersResponse, "Console")
+            letters += map(dead_letter, page.letters)
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+        return letters
+
+    async def replay_dead_letters(
+        self, topic: str, subscription: str, *, filter: DeadLetterFilter | None = None
+    ) -> int:
+        """Redelivers dead letters to their subscription, each once, and returns their number. By default all of them.
+
+        A call that fails may have replayed some, and may be repeated.
+        """
+        request = console.ReplayDeadLettersRequest(
+            topic=topic_name(topic), subscription=name("subscription", subscription), filter=filter_on_the_wire(filter)
+        )
+        await self.list_dead_letters(topic, subscription, messages_max=1)  # a server that ignores filters refuses this
+        replayed = 0
+        while True:
+            page = await self._call(request, console.ReplayDeadLettersResponse, "Console")
+            replayed, request.page_token = replayed + page.replayed, page.next_page_token
+            if not request.page_token:
+                return replayed
+
+    async def discard_dead_letters(
+        self, topic: str, subscription: str, *, filter: DeadLetterFilter | None = None
+    ) -> int:
+        """Removes dead letters without a delivery, and returns their number. By default all of them.
+
+        A call that fails may have discarded some, and may be repeated.
+        """
+        request = console.DiscardDeadLettersRequest(
+            topic=topic_name(topic),
+            subscription=name("subscription", subscription),
+            filter=filter_on_the_wire(filter),
+            all=filter is None,
+        )
+        discarded = 0
+        while True:
+            page = await self._call(request, console.DiscardDeadLettersResponse, "Console")
+            discarded, request.page_token = discarded + page.discarded, page.next_page_token
+            if not request.page_token:
+                return discarded
 
     async def get_policies(self, scope: str) -> wire.PoliciesResponse:
         """`scope` is empty for the cluster, or a tenant, `tenant/namespace` or `tenant/namespace/topic`."""

@@ -2,9 +2,11 @@
 
 import secrets
 from collections.abc import Generator, Iterable, Sequence
+from time import monotonic
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal
 
+from . import _metrics
 from . import _names as check
 from ._admin import Admin
 from ._batcher import Batching
@@ -13,7 +15,7 @@ from ._connections import Connections
 from ._consume_line import Consuming
 from ._consumer import Consumer, Reader
 from ._credentials import Credentials, Token
-from ._errors import Unavailable
+from ._errors import GemingaError, Unavailable
 from ._files import File
 from ._half import HalfProducer
 from ._half_calls import HalfCalls
@@ -40,8 +42,11 @@ from ._settings import (
     settings_on_the_wire,
 )
 from ._transaction import Transaction, TransactionCore
+from ._typed import Typed
+from ._values import Values
 from ._window import Window
 from .reasons import InvalidRequest
+from .serde import Serde
 from .v1 import publisher_pb2 as publisher
 from .v1 import subscriber_pb2 as wire
 from .v1.transactions_pb2 import BeginTransactionRequest
@@ -132,11 +137,17 @@ class Client:
 
     @property
     def admin(self) -> Admin:
+        """Administers tenants, namespaces, topics, subscriptions, dead letters and policies."""
         return Admin(self._session, self)
 
     def schemas(self, namespace: str = "public/default") -> Schemas:
         """The schema registry of a namespace. Keep the result, since it caches the schemas that it has read."""
         return Schemas(self._session, check.namespace_name(namespace), self)
+
+    def typed[T](self, topic: str, serde: Serde[T]) -> Typed[T]:
+        """Applies a serde to a topic, as in `typed("orders", serde.json(Order))`, to send and receive its values."""
+        topic = check.topic_name(topic)
+        return Typed(Values(self.schemas(topic.rpartition("/")[0]), topic, serde), self.producer)
 
     def producer(
         self,
@@ -147,7 +158,7 @@ class Client:
         batch_bytes_max: int = 64 * 1024,
         batch_messages_max: int = 4096,
         linger: float = 0.001,
-        message_timeout: float = 60,
+        message_timeout: float = 120,
         memory_bytes: int = 64 * 1024 * 1024,
         access: Literal["shared", "exclusive", "exclusive_with_fencing"] = "shared",
         create_topic: bool = True,
@@ -171,6 +182,7 @@ class Client:
             access=choice("access", access, _ACCESS),
             create_topic=create_topic,
             heartbeat=self._session.heartbeat,
+            sends=_metrics.operation("send", check.topic_name(topic)),
         )
         outbox = Outbox(self._session.connections, settings, check.unsigned("memory_bytes", memory_bytes))
         return Producer(self._session, outbox, self)
@@ -241,6 +253,9 @@ class Client:
             check.seconds("processing_time_max", processing_time_max),
             is_worker=segments is None and window_messages is None and window_bytes is None,
             has_chosen_time=not isinstance(processing_time_max, _Default),
+            receives=_metrics.operation("receive", opening.topic, subscription),
+            settles=_metrics.operation("settle", opening.topic, subscription),
+            processes=_metrics.operation("process", opening.topic, subscription),
         )
         inbox = self._inbox(consuming, segments, create_topic)
         return Consumer(self._session, inbox, self, opening.topic)
@@ -267,7 +282,8 @@ class Client:
             compacted=compacted,
             filter=filter,
         )
-        consuming = Consuming(opening, Window.of(window_messages, window_bytes), self._session.heartbeat)
+        window, receives = Window.of(window_messages, window_bytes), _metrics.operation("receive", opening.topic)
+        consuming = Consuming(opening, window, self._session.heartbeat, receives=receives)
         inbox = self._inbox(consuming, segments, False)
         return Reader(self._session, inbox, self, opening.topic)
 
@@ -319,8 +335,17 @@ class Client:
             wait_ms=min(check.millis("wait", wait), 30_000),
             lease_ms=check.millis("lease", lease),
         )
-        answer = await self._session.call(f"{_SUBSCRIBER}/Pull", request, wire.PullResponse, request.wait_ms / 1000)
-        return Pulled(self._session, request, answer, self).messages(answer, Received)
+        receives, since = _metrics.operation("receive", request.topic, subscription), monotonic()
+        try:
+            answer = await self._session.call(f"{_SUBSCRIBER}/Pull", request, wire.PullResponse, request.wait_ms / 1000)
+        except GemingaError as error:
+            if receives is not None:
+                receives.on_ended(since, error)
+            raise
+        messages = Pulled(self._session, request, answer, self).messages(answer, Received)
+        if receives is not None:
+            receives.on_ended(since, None, len(messages))
+        return messages
 
     async def request(
         self,

@@ -1,5 +1,7 @@
 """The consume streams of one segment: credit for what was handed out, deliveries, settles, leases, and claims."""
 
+from __future__ import annotations
+
 import logging
 import threading
 from collections import deque
@@ -7,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
 from time import monotonic
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from ._connections import Connections
 from ._errors import Damaged, GemingaError, Retry, Unavailable
@@ -46,6 +48,9 @@ from .v1.common_pb2 import (
 )
 from .v1.publisher_pb2 import Ping
 
+if TYPE_CHECKING:
+    from ._instruments import Operation
+
 EXISTING_CONSUMER_WAIT = 2.0  # for one that is about to go
 NEEDS_AN_OPERATOR = (ReadDamaged, NewerVersion)  # retried like any break, and logged
 _ASK_POSITION_EVERY = 0.1
@@ -66,6 +71,10 @@ class Consuming:
     """It has chosen neither a window nor segments."""
     has_chosen_time: bool = False
     """The application has set `processing_time_max`."""
+    receives: Operation | None = None
+    settles: Operation | None = None
+    processes: Operation | None = None
+    """The metrics, if there is a provider."""
 
     def shared_job_ms_max(self, stored: SubscriptionSettings) -> int:
         """No less than with prefetch, where the last extension of a lease outlasts the processing time."""
@@ -128,6 +137,7 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
         Line.__init__(self, connections, layout, segment, settings.heartbeat, lock)
         SegmentSettler.__init__(self, settings.open.topic, settings.open.subscription)
         self._settings, self._receiver, self._open_by = settings, receiver, open_by
+        self.operation, self.timing = settings.receives, settings.settles
         self._reads = settings.open.HasField("reader")
         self.order = Order()
         self._frames: deque[wire.Settle] = deque()

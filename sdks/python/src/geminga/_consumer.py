@@ -25,6 +25,7 @@ class Source[M: Message](Part):
 
     @property
     def segments(self) -> list[int]:
+        """The segments that it reads."""
         return self._inbox.segments()
 
     async def receive(self, timeout: float | None = None) -> M:

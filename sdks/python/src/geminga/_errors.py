@@ -86,6 +86,10 @@ class Damaged(GemingaError):
     """Data from the server cannot be decoded."""
 
 
+class Undecodable(Damaged):
+    """A message's value is not one of its type, and another attempt would fail too. Reject the message."""
+
+
 def refusal(reason: str, message: str, retry_if_unknown: Retry) -> Refused:
     """The exception for an error reason from the wire."""
     known = Refused._by_reason.get(reason)

@@ -17,11 +17,12 @@ from typing import Literal
 from ._connections import Connections
 from ._consume_line import Arrival, ConsumeLine, Consuming
 from ._demand import Waiter
-from ._errors import Closed, Damaged, Forked, GemingaError
+from ._errors import Closed, Damaged, Forked, GemingaError, Undecodable
 from ._exit import Unconfirmed
 from ._holds import Hold
 from ._layout import Layout
 from ._message import Held, Message, reject_damaged, release_failed
+from ._metrics import Tally
 from ._names import LONGEST
 from ._pending import Outcome, locking
 from ._records import split
@@ -37,11 +38,15 @@ from .v1.subscriber_pb2 import SUBSCRIPTION_START_EARLIEST, Delivery
 
 _CLOSE_TIMEOUT = 30.0
 _GIVE_BACK = Ask("give_back")
-_NO_FAULT_OF_A_MESSAGE = (GemingaError, TimeoutError)  # `receive` and settles raise these
 
 
 class Ended(Closed):
     """No more messages will arrive, and all errors were reported."""
+
+
+def _may_blame_a_message(error: Exception) -> bool:
+    """Not for the errors that `receive` and settles raise."""
+    return isinstance(error, Undecodable) or not isinstance(error, GemingaError | TimeoutError)
 
 
 def _place(message: Held) -> tuple[SegmentSettler, Hold]:
@@ -68,6 +73,8 @@ class Inbox:
         self._news: Outcome | None = None
         self._refusal: GemingaError | None = Closed("it is not open: use `async with`, or await it")
         self._has_pool = False
+        self._tally = None if settings.receives is None else Tally(settings.receives)
+        self.processes = settings.processes
         self.stopped = Outcome()
         """Nothing more is handed out."""
         runtime.heirs.add(self)
@@ -306,6 +313,8 @@ class Inbox:
                 if not self._is_chosen:
                     self._choose_source("receive")
                 if (job := self.worker.take(kind, waiter)) is not None:
+                    if self._tally is not None and not isinstance(job, Outcome):
+                        self._tally.add()
                     return job
                 is_receive = waiter is not None and not waiter.is_batch and not self._has_pool
                 if is_receive and self.ends_batch and any(settler.in_work() for settler in self._settlers):
@@ -315,6 +324,8 @@ class Inbox:
                 if self._errors and not any(one.ended.finished for one in self._ready):
                     break
                 if (message := self._hand_out(self._ready[line][0], kind, keep)) is not None:
+                    if self._tally is not None and not isinstance(message, Outcome):
+                        self._tally.add()
                     return message
             if self._errors:
                 raise copy.copy(self._errors.popleft())
@@ -438,7 +449,7 @@ class Inbox:
     @locking
     def on_block_left(self, error: BaseException | None) -> None:
         """Closing costs no attempt, so a message whose exception ends the program would end every restart too."""
-        if isinstance(error, Exception) and not isinstance(error, _NO_FAULT_OF_A_MESSAGE) and not self._has_pool:
+        if isinstance(error, Exception) and _may_blame_a_message(error) and not self._has_pool:
             ask = release_failed(error)
             with self.lock:
                 in_work = [(line, hold) for line in self._settlers for hold in line.in_work()]
@@ -499,3 +510,5 @@ class Inbox:
         with self.lock:
             for line in self._streams:
                 line.give_up(Closed("the consumer is closed"))
+        if self._tally is not None:
+            self._tally.record()

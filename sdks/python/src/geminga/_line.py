@@ -6,12 +6,13 @@ import logging
 import threading
 from math import inf
 from time import monotonic
+from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message as Proto
 
 from ._backoff import Backoff
 from ._connections import Connections, Interrupted, Moved
-from ._errors import GemingaError, Unavailable
+from ._errors import GemingaError, Retry, Unavailable
 from ._heartbeat import Heartbeat
 from ._layout import Layout
 from ._pending import Outcome
@@ -25,6 +26,9 @@ from .v1.publisher_pb2 import PublishReply
 from .v1.subscriber_pb2 import ConsumeReply
 from .v1.workers_pb2 import WorkReply
 
+if TYPE_CHECKING:
+    from ._instruments import Operation
+
 FEATURE_LEVEL = 16
 _OPEN_TIMEOUT = 20.0  # the server may have to load the segment first
 _GOOD_AFTER = 10.0
@@ -36,6 +40,8 @@ class Line[R: (PublishReply, ConsumeReply, WorkReply)](abc.ABC):
 
     method: str
     reply: type[R]
+    operation: Operation | None = None
+    """The metrics that count its retries."""
 
     def __init__(
         self, connections: Connections, layout: Layout, segment: int, heartbeat: float, lock: threading.Lock
@@ -114,6 +120,8 @@ class Line[R: (PublishReply, ConsumeReply, WorkReply)](abc.ABC):
         self._retry_at = now if moved else now + self.backoff.pause(retry_after(error))
         runtime.log(logging.DEBUG, "the stream of segment %d broke: %s", self.segment, error)
         self.on_failed(error, was_open, self._retry_at)
+        if self.operation is not None and error.retry is not Retry.NEVER and self.wants_stream():
+            self.operation.on_retry(error)
 
     def move_on(self, now: float) -> None:
         """Leaves because the server asked for it, which is no failure."""

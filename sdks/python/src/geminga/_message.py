@@ -8,7 +8,7 @@ from typing import Any, Protocol, Self
 from google.protobuf.message import DecodeError
 
 from ._connections import Connections
-from ._errors import Damaged
+from ._errors import Damaged, Undecodable
 from ._failures import failures
 from ._holds import Hold
 from ._names import millis
@@ -76,6 +76,7 @@ class Message:
 
     @property
     def key(self) -> bytes | None:
+        """The key, if it has one."""
         return self._record.key if self._record.HasField("key") else None
 
     @property
@@ -99,6 +100,7 @@ class Message:
 
     @property
     def event_time_ms(self) -> int | None:
+        """The event time that it was sent with."""
         return self._record.event_time_ms if self._record.HasField("event_time_ms") else None
 
     @property
@@ -108,6 +110,7 @@ class Message:
 
     @property
     def priority(self) -> int:
+        """The priority that it was sent with; 0 is the lowest."""
         return self._origin.schedule(self.offset)[1]
 
     @property
@@ -118,18 +121,22 @@ class Message:
 
     @property
     def topic(self) -> str:
+        """The full name of its topic."""
         return self._origin.topic
 
     @property
     def segment(self) -> int:
+        """Its segment, within which `offset` counts."""
         return self._origin.segment
 
     @property
     def publish_time_ms(self) -> int:
+        """The time at which the broker stored it."""
         return self._origin.publish_time_ms
 
     @property
     def producer(self) -> str:
+        """The name of its producer."""
         return self._origin.producer
 
     def __repr__(self) -> str:
@@ -207,6 +214,10 @@ def reject(reason: str) -> Ask:
 
 def reject_damaged(damage: Damaged) -> Ask:
     return reject(_shortened(f"it cannot be decoded: {damage}"))
+
+
+def reject_undecodable(error: Undecodable) -> Ask:
+    return reject(_shortened(str(error)))
 
 
 def extend(time: float) -> Ask:

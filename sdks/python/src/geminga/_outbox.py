@@ -140,6 +140,16 @@ class Outbox:
         await self._layout.read(self.settings.create_topic, monotonic() + timeout)
         if not self._closed:
             self._refusal = None
+            if self.settings.sends is not None:
+                self.settings.sends.buffers.add(self)
+
+    def occupancy(self) -> tuple[str, int, int]:
+        return self.settings.topic, self._used, self._memory_bytes
+
+    def _count_failed(self, error: BaseException | None) -> None:
+        """For a message that fails by itself, and not with a batch."""
+        if self.settings.sends is not None and error is not None and not isinstance(error, Forked):
+            self.settings.sends.on_ended(None, error, 1)
 
     @locking
     def put(
@@ -157,40 +167,48 @@ class Outbox:
         ttl: float | None = None,
     ) -> Sent | Blocked:
         """From any thread."""
-        if type(value) is not bytes and value is not None:
-            value = as_bytes("the value", value)
-        if type(key) is not bytes and key is not None:
-            key = as_bytes("the key", key)
-        listed = header_list(headers) if headers else []
-        if subject is not None:
-            listed = [header for header in listed if header[0] != SUBJECT_HEADER]
-            listed += header_list({SUBJECT_HEADER: subject})
-        if self._inject is not None:
-            self._inject(listed)
-        record, more = encode(key, value, listed, event_time_ms)
-        if len(record) > MESSAGE_BYTES_MAX:
-            raise MessageTooLarge(f"a message has {len(record)} bytes in all, at most {MESSAGE_BYTES_MAX} are allowed")
-        wishes = schedule = None
-        if priority or ttl is not None:
-            schedule = checked_priority("priority", priority), NO_TTL if ttl is None else long_millis("ttl", ttl)
-        is_placed = segment is not None or expected_offset is not None
-        if listed or deliver_at_ms or is_placed or work is not None or schedule:
-            expected = None if expected_offset is None else unsigned("expected_offset", expected_offset)
-            at = unsigned("deliver_at_ms", deliver_at_ms or 0)
-            if at > _DELIVER_AT_MS_MAX:  # the server would refuse its whole batch
-                raise InvalidRequest(f"deliver_at_ms is {at}, after the year 9999: expected milliseconds since 1970")
-            wishes = _Wishes(at, segment, expected, _trace.recorded(listed), more, work, schedule)
-        if self._lock.locked():
-            refuse_reentry()
-        with self._lock:
-            if self._refusal is not None:
-                raise copy.copy(self._refusal)
-            now = monotonic()
-            deadline = now + self.settings.batching.timeout
-            if not self._blocked and self._has_capacity(record):
-                return self._take(record, key, wishes, now, deadline)
-            self._blocked.append(blocked := Blocked(record, key, wishes, deadline))
-            return blocked
+        try:
+            if type(value) is not bytes and value is not None:
+                value = as_bytes("the value", value)
+            if type(key) is not bytes and key is not None:
+                key = as_bytes("the key", key)
+            listed = header_list(headers) if headers else []
+            if subject is not None:
+                listed = [header for header in listed if header[0] != SUBJECT_HEADER]
+                listed += header_list({SUBJECT_HEADER: subject})
+            if self._inject is not None:
+                self._inject(listed)
+            record, more = encode(key, value, listed, event_time_ms)
+            if len(record) > MESSAGE_BYTES_MAX:
+                raise MessageTooLarge(
+                    f"a message has {len(record)} bytes in all, at most {MESSAGE_BYTES_MAX} are allowed"
+                )
+            wishes = schedule = None
+            if priority or ttl is not None:
+                schedule = checked_priority("priority", priority), NO_TTL if ttl is None else long_millis("ttl", ttl)
+            is_placed = segment is not None or expected_offset is not None
+            if listed or deliver_at_ms or is_placed or work is not None or schedule:
+                expected = None if expected_offset is None else unsigned("expected_offset", expected_offset)
+                at = unsigned("deliver_at_ms", deliver_at_ms or 0)
+                if at > _DELIVER_AT_MS_MAX:  # the server would refuse its whole batch
+                    raise InvalidRequest(
+                        f"deliver_at_ms is {at}, after the year 9999: expected milliseconds since 1970"
+                    )
+                wishes = _Wishes(at, segment, expected, _trace.recorded(listed), more, work, schedule)
+            if self._lock.locked():
+                refuse_reentry()
+            with self._lock:
+                if self._refusal is not None:
+                    raise copy.copy(self._refusal)
+                now = monotonic()
+                deadline = now + self.settings.batching.timeout
+                if not self._blocked and self._has_capacity(record):
+                    return self._take(record, key, wishes, now, deadline)
+                self._blocked.append(blocked := Blocked(record, key, wishes, deadline))
+                return blocked
+        except GemingaError as error:
+            self._count_failed(error)
+            raise
 
     @locking
     def withdraw(self, blocked: Blocked) -> None:
@@ -202,6 +220,7 @@ class Outbox:
                 timeout = self.settings.batching.timeout
                 blocked.finish(NotSent(f"no space in the producer's memory for {timeout:g} s{because}"))
                 self._admit()
+        self._count_failed(blocked.error)
 
     def _has_capacity(self, record: bytes) -> bool:
         # A message that is larger than the budget goes alone.
@@ -296,6 +315,7 @@ class Outbox:
                 if old not in part.origins:
                     part.origins.append(old)
                     old.parts_left += 1
+            self._count_failed(part.error)
             old.moved.append((part, len(part.entries) - 1))
         self._used -= old.cost
         old.entries, old.frame, old.cost, old.hi = [], None, 0, 0
@@ -331,6 +351,11 @@ class Outbox:
         # Sealing gives a batch its sequences, and routing it again takes them away.
         batch.total = batch.hi - batch.lo + 1 if batch.hi else len(batch.entries or batch.moved) + len(batch.removed)
         batch.entries, batch.frame = [], None
+        if self.settings.sends is not None:
+            for _, refusal in batch.removed:
+                self._count_failed(refusal)
+            if not batch.moved and batch.total > len(batch.removed):  # moved messages count with their new batches
+                self.settings.sends.on_ended(batch.since, error, batch.total - len(batch.removed))
         batch.finish(error if error is None or batch.work is None else batch.work.fail(error))
         if batch.work is None and (error or batch.removed or batch.moved):  # a transaction reports its own failure
             self.unobserved.add(batch)
@@ -398,6 +423,8 @@ class Outbox:
     def abort(self) -> None:
         self.refuse_more()
         self._layout.stop()
+        if self.settings.sends is not None:
+            self.settings.sends.buffers.discard(self)
         with self._lock:
             for line in self._lines.values():
                 line.stop()

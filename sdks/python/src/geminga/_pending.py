@@ -91,6 +91,18 @@ class Outcome:
             self._wakers.append(wake)
             return self._wakers
 
+    def then(self, action: Callable[[], object]) -> None:
+        """Runs the action once: now if it has happened, else in the thread that finishes it. It is no waiter."""
+        actions = [action]
+
+        def once() -> None:
+            with contextlib.suppress(IndexError):  # both threads may see it happen
+                actions.pop()()
+
+        Outcome._register(self, once)
+        if self.finished:
+            once()
+
     def block(self, timeout: float | None = None) -> bool:
         """Whether it happened in time."""
         if not self.finished:

@@ -23,12 +23,17 @@ from ._pending import Outcome, locking
 from ._suspects import isolation
 from ._watchdog import Call, Watchdog
 from ._work_line import WorkLine
+from .reasons import DeadlineExceeded
 
 _PARKED_PER_WORKER = 64  # may wait for their key: this far the pool looks ahead for keys that are free
 _CONCURRENCY_DEFAULT = 16
 _UNWIND = 2.0  # for cancelled handlers to run their `finally` blocks
 _NO_SPAN = nullcontext()
-_NOT_ASYNC = "the handler must be `async def`; geminga.sync runs plain functions"
+
+
+class NotAsync(TypeError):
+    def __init__(self) -> None:
+        super().__init__("the handler must be `async def`; geminga.sync runs plain functions")
 
 
 def _line_of(message: Held) -> ConsumeLine:
@@ -192,8 +197,12 @@ class Pool[H: Held]:
         with self._lock:
             self._space.finish()
 
-    def _finish(self, job: H | list[H], error: BaseException | None) -> None:
+    def _finish(self, call: Call, job: H | list[H], error: BaseException | None) -> None:
         """The result of an overdue handler is ignored: its attempt has failed already."""
+        if (processes := self._inbox.processes) is not None:
+            is_overdue = (job[0] if isinstance(job, list) else job).is_overdue
+            failure = DeadlineExceeded.reason if is_overdue else None if error is None else "handler"
+            processes.time(monotonic() - call.started_at, failure)
         if not isinstance(job, list):
             if not job.is_overdue:
                 job._leave_block(error, with_traceback=True)
@@ -229,22 +238,24 @@ class Pool[H: Held]:
                     try:
                         with (self._spans and self._spans.around(step)) or _NO_SPAN:
                             if not inspect.isawaitable(handling := handler(step)):
-                                self._fail(TypeError(_NOT_ASYNC))
-                                return
+                                raise NotAsync
                             await handling
                     finally:
                         if not loop.is_closed():  # else the garbage collector ends the task, maybe under the lock
                             self._watchdog.end(call)
                             cancellation.undo()
+                except NotAsync as error:
+                    self._fail(TypeError(*error.args))
+                    return
                 except asyncio.CancelledError as error:
                     await asyncio.sleep(0)  # where all tasks are cancelled, the run must notice that first
                     if cancelling:
                         raise  # unsettled: closing gives the message back uncounted
-                    self._finish(step, error)
+                    self._finish(call, step, error)
                 except BaseException as error:
-                    self._finish(step, error)
+                    self._finish(call, step, error)
                 else:
-                    self._finish(step, None)
+                    self._finish(call, step, None)
                 await asyncio.sleep(0)  # a handler that never waits must not starve the loop
 
         self._watchdog.start()
@@ -284,9 +295,9 @@ class Pool[H: Held]:
                             self._fail(TypeError("geminga.sync cannot run an `async def` handler: use geminga.Client"))
                             return
                     except BaseException as error:
-                        self._finish(step, error)
+                        self._finish(call, step, error)
                     else:
-                        self._finish(step, None)
+                        self._finish(call, step, None)
             finally:
                 self._inbox.stop()
 

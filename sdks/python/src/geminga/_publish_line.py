@@ -1,11 +1,14 @@
 """The publish streams of one segment: batches within the credit, receipts, and resending after a reconnect."""
 
+from __future__ import annotations
+
 import logging
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from math import inf
+from typing import TYPE_CHECKING
 
 from ._batcher import Batch, Batcher, Batching
 from ._chain import Chain
@@ -21,6 +24,9 @@ from ._unpack import remove_records
 from .reasons import InvalidRequest, LayoutChanged, OutOfSequence, ProducerExpired, ProducerFenced, UnexpectedFrame
 from .v1.common_pb2 import PAYLOAD_FORMAT_NATIVE, Record, Route
 from .v1.publisher_pb2 import AccessMode, BatchRefused, OpenPublish, Ping, PublishFrame, PublishReply
+
+if TYPE_CHECKING:
+    from ._instruments import Operation
 
 _OWED_MAX = 120.0  # a server that lives may hold answers back, as for a rate limit, but no longer
 _SEQUENCE_END = 1 << 62
@@ -38,6 +44,8 @@ class Publishing:
     access: AccessMode
     create_topic: bool
     heartbeat: float
+    sends: Operation | None = None
+    """The metrics, if there is a provider."""
 
 
 class StreamNumbers:
@@ -78,6 +86,7 @@ class PublishLine(Line[PublishReply]):
     ) -> None:
         super().__init__(connections, layout, segment, settings.heartbeat, lock)
         self._settings, self._numbers, self._answer = settings, numbers, answer
+        self.operation = settings.sends
         self.routed_by, self._reroute = routed_by, reroute
         """The layout by which keys came here. After a split it lags, until the waiting messages are routed again."""
         self.batcher, self._chain = Batcher(segment, settings.batching), Chain()
@@ -170,6 +179,8 @@ class PublishLine(Line[PublishReply]):
         if batch := self._chain.on_refused(refused.hi_sequence, refused.pushed_sequence, for_good):
             self._fail_all([batch], error)
         elif not for_good and not is_innocent:
+            if self.operation is not None:
+                self.operation.on_retry(error)
             self._note_trouble(error)
             if now >= self._hold_until:
                 self._hold_until = now + self.backoff.pause()

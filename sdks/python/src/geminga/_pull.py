@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass
 from math import inf
+from time import monotonic
 
+from . import _metrics
 from ._errors import Damaged, GemingaError, NotHeld
 from ._holds import RANGES_MAX, Hold, runs
 from ._message import Held, Message, Origin, reject_damaged
@@ -61,6 +63,7 @@ class Pulled:
     def __init__(self, session: Session, request: wire.PullRequest, answer: wire.PullResponse, client: object) -> None:
         self._session, self._client, self.connections = session, client, session.connections
         self.subscription = request.subscription
+        self._timing = _metrics.operation("settle", request.topic, request.subscription)
         self._place = wire.SettleRequest(topic=request.topic, segment=answer.segment, subscription=request.subscription)
 
     def messages[H: Held](self, answer: wire.PullResponse, kind: type[H]) -> list[H]:
@@ -95,6 +98,9 @@ class Pulled:
                 raise
 
         job = runtime.submit(call())
+        if (timing := self._timing) is not None:
+            since = monotonic()
+            job.then(lambda: timing.on_ended(since, job.error))
         session.settles.add(job)
         runtime.soon(lambda: job.task.add_done_callback(lambda _: session.settles.discard(job)))
         return job

@@ -179,7 +179,7 @@ class Runtime:
         try:
             return await job
         finally:
-            self._abandon(job)
+            self.abandon(job)
 
     def block[T](self, work: Coroutine[Any, Any, T]) -> T:
         """From any other thread; Ctrl-C reaches the work."""
@@ -192,7 +192,7 @@ class Runtime:
         try:
             return job.result()
         finally:
-            self._abandon(job)
+            self.abandon(job)
 
     def block_closing(self, closing: Coroutine[Any, Any, None]) -> None:
         """A signal handler that must not wait only begins it."""
@@ -201,7 +201,7 @@ class Runtime:
         else:
             self.block(closing)
 
-    def _abandon[T](self, job: Job[T]) -> None:
+    def abandon[T](self, job: Job[T]) -> None:
         if not job.finished:
             self.soon(lambda: job.task.cancel())
 

@@ -1,11 +1,15 @@
 """The schema registry. The application encodes and decodes; the SDK adds and removes the schema's id."""
 
+import base64
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.message import DecodeError
 from google.protobuf.message import Message as Proto
 
+from ._errors import Damaged
 from ._framing import KEY_HEADER, VALUE_HEADER, SchemaWriter, default_indexes, split_indexes, split_name
 from ._message import Message
 from ._names import unsigned
@@ -96,29 +100,35 @@ class Schemas:
     async def _payload(self, data: bytes | None, message: Message, header_name: str) -> Payload | None:
         if data is None:
             return None
-        headers = dict(message.all_headers)  # the last of each name
-        header = headers.get(header_name)
-        may_be_stale = header_name == VALUE_HEADER and "pulsar-schema-version" in headers
-        if header is not None and may_be_stale and await self._prefix_holds(data, header):
+        header, rival = _header(data, message, header_name)
+        if header is not None and rival is not None and await self._prefix_holds(data, header, rival):
             header = None
         split = split_name(data if header is None else header, header is not None)
-        if split is None:
-            return None
-        schema, rest = await self._named(split[0]), split[1]
-        indexes: tuple[int, ...] = ()
-        if default_indexes(schema):
-            indexes, rest = split_indexes(rest if header is None else rest or b"\0", schema.id)
-        return Payload(schema, indexes, rest if header is None else data)
+        return None if split is None else _payload_of(await self._named(split[0]), data, split[1], header is not None)
 
-    async def _prefix_holds(self, value: bytes, header: bytes) -> bool:
+    def _cached_value_of(self, message: Message) -> Payload | None:
+        """As `value_of`, for a value that is not null. Raises KeyError if the registry must be asked."""
+        data = message.value
+        header, rival = _header(data, message, VALUE_HEADER)
+        if rival is not None:
+            raise KeyError(rival)
+        split = split_name(data if header is None else header, header is not None)
+        return None if split is None else _payload_of(self._cache[split[0]], data, split[1], header is not None)
+
+    async def _descriptor(self, schema_id: int) -> FileDescriptorProto:
+        request = wire.GetSchemaRequest(namespace=self._namespace, id=schema_id, form=wire.SCHEMA_FORM_SERIALIZED)
+        text = (await self._call("Get", request, wire.RegisteredSchema)).schema.text
+        try:
+            return FileDescriptorProto.FromString(base64.b64decode(text))
+        except (ValueError, DecodeError) as error:
+            raise Damaged(f"the descriptor of schema {schema_id} cannot be decoded: {error}") from None
+
+    async def _prefix_holds(self, value: bytes, header: bytes, schema_id: int) -> bool:
         """Whether a processor has copied the header of a Pulsar message to an output with a prefix of its own."""
-        split = split_name(value, False)
-        if split is None or int(split[0]) > _RIVAL_ID_MAX:
-            return False
         record = Record(value=value, more_headers=[Header(name=VALUE_HEADER, value=header)])
         request = wire.DecodeRequest(topic=f"{self._namespace}/any", records=[record])
         reply = await self._call("Decode", request, wire.DecodeResponse)
-        return any(one.value.schema_id == split[0] for one in reply.records)
+        return any(one.value.schema_id == schema_id for one in reply.records)
 
     async def _named(self, name: int | str) -> wire.RegisteredSchema:
         schema = self._cache.get(name)
@@ -133,6 +143,24 @@ class Schemas:
                 self._cache.clear()
             self._cache[name] = schema
         return schema
+
+
+def _header(data: bytes, message: Message, name: str) -> tuple[bytes | None, int | None]:
+    """The header that names the schema, and the id of a prefix that may be right instead."""
+    if name not in message._record.headers and not message._record.more_headers:
+        return None, None
+    headers = dict(message.all_headers)  # the last of each name
+    may_be_stale = name == VALUE_HEADER and name in headers and "pulsar-schema-version" in headers
+    split = split_name(data, False) if may_be_stale else None
+    return headers.get(name), None if split is None or int(split[0]) > _RIVAL_ID_MAX else int(split[0])
+
+
+def _payload_of(schema: wire.RegisteredSchema, data: bytes, rest: bytes, has_header: bool) -> Payload:
+    """`rest` follows the schema's name in the header, or else in the data."""
+    indexes: tuple[int, ...] = ()
+    if default_indexes(schema):
+        indexes, rest = split_indexes((rest or b"\0") if has_header else rest, schema.id)
+    return Payload(schema, indexes, data if has_header else rest)
 
 
 def _on_the_wire(schema: Schema) -> wire.Schema:

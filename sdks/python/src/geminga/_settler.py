@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 from math import inf
 from time import monotonic
+from typing import TYPE_CHECKING
 
 from ._connections import Connections
 from ._errors import Closed, Forked, GemingaError, Retry
@@ -18,6 +19,9 @@ from ._status import in_stream
 from ._suspects import isolation
 from .v1.subscriber_pb2 import SettleRefused
 
+if TYPE_CHECKING:
+    from ._instruments import Operation
+
 SETTLE_LINGER = 0.003
 SWEEP = 5.0
 
@@ -27,6 +31,8 @@ class SegmentSettler(abc.ABC):
 
     connections: Connections
     lock: threading.Lock
+    timing: Operation | None = None
+    """The metrics of the application's settles."""
 
     def __init__(self, topic: str, subscription: str, tokens: Iterator[int] | None = None) -> None:
         self.topic, self.subscription = topic, subscription
@@ -51,7 +57,12 @@ class SegmentSettler(abc.ABC):
             now = monotonic()
             if ask.verb == "extend":
                 hold.extended = now, (ask.ms or 0) / 1000
-            return self.request(hold, ask, now + SETTLE_TIMEOUT)
+            request = self.request(hold, ask, now + SETTLE_TIMEOUT)
+        if self.timing is not None and request.deadline == now + SETTLE_TIMEOUT:  # else it repeats an earlier one
+            request.timing = self.timing
+            if request.error is not None:
+                request.time()
+        return request
 
     @locking
     def _on_awaited(self) -> None:

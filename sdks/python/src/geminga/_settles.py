@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import count, groupby
 from math import inf
 from operator import attrgetter
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ._errors import GemingaError, Indeterminate, NotHeld, Retry
 from ._holds import RANGES_MAX, Hold, Holds, on_the_wire, runs
@@ -25,6 +25,9 @@ from ._pending import Outcome, Pending
 from .reasons import InvalidHandle
 from .v1 import subscriber_pb2 as wire
 from .v1.workers_pb2 import HeldJobs
+
+if TYPE_CHECKING:
+    from ._instruments import Operation
 
 SETTLE_TIMEOUT = 60.0
 # gRPC hands over one reply for each turn of two threads. On a busy machine, with an answer for each message,
@@ -68,7 +71,7 @@ _GONE = Hold(0, b"", 0, inf)  # in answered requests: a cycle for each message w
 
 
 class Request(Outcome, Pending[None]):
-    __slots__ = ("hold", "ask", "deadline", "uncertain", "is_revoked", "together_max", "_on_awaited")
+    __slots__ = ("hold", "ask", "deadline", "uncertain", "is_revoked", "together_max", "_on_awaited", "timing")
 
     def __init__(self, hold: Hold, ask: Ask, deadline: float, on_awaited: Callable[[], None] = lambda: None) -> None:
         Outcome.__init__(self)
@@ -79,8 +82,17 @@ class Request(Outcome, Pending[None]):
         self.uncertain = False  # it was on its way when a stream broke
         self.is_revoked = False  # while it was on its way, so it may have settled the redelivery
         self.together_max = inf
+        self.timing: Operation | None = None
+        """Records its duration if the application waits for it, or if it fails at once."""
+
+    def time(self) -> None:
+        timing, self.timing, since = self.timing, None, self.deadline - SETTLE_TIMEOUT
+        if timing is not None:
+            self.then(lambda: timing.on_ended(since, self.error))
 
     def _register(self, wake: Callable[[], object]) -> list[Callable[[], object]]:
+        if self.timing is not None:
+            self.time()
         self._on_awaited()
         return super()._register(wake)
 

@@ -53,7 +53,7 @@ class WorkSegment(SegmentSettler):
     def __init__(self, line: WorkLine, number: int) -> None:
         super().__init__(line.opening.topic, line.opening.subscription, line.tokens)
         self.connections, self.lock, self._line, self.number = line.connections, line.lock, line, number
-        self.settles.server_holds_back = True
+        self.settles.server_holds_back, self.timing = True, line.timing
 
     def wake(self) -> None:
         self._line.unsent[self] = None
@@ -105,6 +105,7 @@ class WorkLine(Line[wire.WorkReply]):
     ) -> None:
         super().__init__(connections, layout, _NO_SEGMENT, _HEARTBEAT, lock)
         self._settings, self._receiver, self._open_by = settings, receiver, open_by
+        self.operation, self.timing = settings.receives, settings.settles
         asked = settings.open
         self.opening = wire.OpenWork(
             topic=asked.topic,

@@ -4,5 +4,9 @@ from ._client import Admin, Client, Schemas
 from ._half import HalfProducer
 from ._parts import Consumer, Producer, Reader, Received
 from ._transaction import Transaction
+from ._typed import Typed, TypedProducer
 
-__all__ = ["Client", "Admin", "Schemas", "Producer", "HalfProducer", "Consumer", "Reader", "Received", "Transaction"]
+__all__ = [
+    "Client", "Admin", "Schemas", "Producer", "HalfProducer", "Consumer", "Reader", "Received", "Transaction",
+    "Typed", "TypedProducer",
+]  # fmt: skip

@@ -10,9 +10,11 @@ from .._credentials import Token
 from .._files import File
 from .._runtime import runtime
 from .._session import close_timeout
+from ..serde import Serde
 from ._half import HalfProducer
 from ._parts import Consumer, Producer, Reader, Received
 from ._transaction import Transaction
+from ._typed import Typed
 
 
 def _then[**P, T, U](
@@ -64,6 +66,9 @@ class Admin:
     skip_barrier = _blocking(_admin.Admin.skip_barrier)
     delete_subscription = _blocking(_admin.Admin.delete_subscription)
     backlog = _blocking(_admin.Admin.backlog)
+    list_dead_letters = _blocking(_admin.Admin.list_dead_letters)
+    replay_dead_letters = _blocking(_admin.Admin.replay_dead_letters)
+    discard_dead_letters = _blocking(_admin.Admin.discard_dead_letters)
     get_policies = _blocking(_admin.Admin.get_policies)
     set_policies = _blocking(_admin.Admin.set_policies)
     check_policies = _blocking(_admin.Admin.check_policies)
@@ -127,6 +132,10 @@ class Client:
     peek = _blocking(_client.Client.peek)
     explain = _blocking(_client.Client.explain)
     close = _then(_client.Client.close, runtime.block_closing)
+
+    def typed[T](self, topic: str, serde: Serde[T]) -> Typed[T]:
+        """Applies a serde to a topic, as `geminga.Client.typed`."""
+        return Typed(self._inner.typed(topic, serde))
 
     def __enter__(self) -> Client:
         return self

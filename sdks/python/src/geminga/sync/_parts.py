@@ -167,6 +167,7 @@ class _Source[M: Message](_Opened):
 
     @property
     def segments(self) -> list[int]:
+        """The segments that it reads."""
         return self._inbox.segments()
 
     def receive(self, timeout: float | None = None) -> M:
