@@ -20,6 +20,7 @@ import org.apache.avro.data.TimeConversions;
 import org.apache.avro.io.DatumReader;
 import org.apache.avro.io.ResolvingDecoder;
 import org.apache.avro.reflect.AvroName;
+import org.apache.avro.reflect.CustomEncoding;
 import org.apache.avro.reflect.ReflectData;
 import org.apache.avro.reflect.ReflectDatumReader;
 import org.apache.avro.specific.SpecificData;
@@ -116,6 +117,12 @@ final class AvroModel extends ReflectData {
     public Class<?> getClass(Schema schema) {
         Class<?> known = isNamed(schema) && schema.getLogicalType() == null ? classes.get(schema.getFullName()) : null;
         return known != null ? known : super.getClass(schema);
+    }
+
+    /** Avro would load the class of a collection only to look for an annotation. A union's branch is asked for itself. */
+    @Override
+    public CustomEncoding<?> getCustomEncoding(Schema schema) {
+        return schema.getType() == Schema.Type.ARRAY || schema.getType() == Schema.Type.UNION ? null : super.getCustomEncoding(schema);
     }
 
     @Override

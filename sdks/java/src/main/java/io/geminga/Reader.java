@@ -105,7 +105,7 @@ public final class Reader implements AutoCloseable {
         while (!hasMessage()) {
             fetch(WAIT_MS);
             if (Tasks.now() >= until) return Optional.empty();
-            pause(until);
+            wait(pauseMs(until));
         }
         return Optional.of(take());
     }
@@ -122,7 +122,7 @@ public final class Reader implements AutoCloseable {
             if (error != null && Tasks.now() >= until) throw error;
             if (isCallWaiting) dropCall();
             fetch(0);
-            pause(Long.MAX_VALUE);
+            wait(pauseMs(Long.MAX_VALUE));
         }
         return Optional.of(take());
     }
@@ -174,8 +174,9 @@ public final class Reader implements AutoCloseable {
         throw new Damaged("message " + next.getSegment() + ":" + next.getOffset() + " of " + template.getTopic() + " cannot be decoded: " + next.getDamage(), null);
     }
 
-    private void pause(long until) throws InterruptedException {
-        wait(Math.max(1, (call == null ? Math.min(until, nextCallAt) : until) - Tasks.now()));
+    /** Returns the time to wait for an answer, or for the next call to be due. */
+    private long pauseMs(long until) {
+        return Math.max(1, (call == null ? Math.min(until, nextCallAt) : until) - Tasks.now());
     }
 
     private void fetch(long waitMs) {
@@ -196,7 +197,7 @@ public final class Reader implements AutoCloseable {
     }
 
     private synchronized void onAnswer(CompletableFuture<ReadResponse> from, long startedAt, ReadResponse response, Throwable failure) {
-        if (from != call) return;
+        if (!from.equals(call)) return;
         if (failure == null) {
             if (isCallWaiting && response.getPosition().equals(position) && response.getMessagesCount() == 0) nextCallAt = startedAt + IDLE_MS;
             if (response.getAtEnd()) lastAtEnd = calls;
