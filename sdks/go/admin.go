@@ -16,8 +16,8 @@ const (
 	pagesMax = 2000
 )
 
-// Admin administers tenants, namespaces (tenant/namespace), topics, subscriptions and policies. Every create may be repeated with equal
-// parameters. A call is made once, and bounded by the client's open timeout.
+// Admin administers tenants, namespaces (tenant/namespace), topics, subscriptions, dead letters and policies. Every create may be
+// repeated with equal parameters. A call is made once unless it says otherwise, and bounded by the client's open timeout.
 type Admin struct{ client *Client }
 
 // Admin returns the administrative calls.
@@ -310,6 +310,23 @@ func (a Admin) Subscription(ctx context.Context, topic, name string) (*adminv1.S
 	}
 	request := &adminv1.DescribeSubscriptionRequest{Topic: topic, Name: name}
 	return administer[adminv1.Subscription](ctx, a, adminv1.Admin_DescribeSubscription_FullMethodName, request)
+}
+
+// Backlog returns the number of a subscription's unsettled messages, in all segments. It is retried until the client's open timeout.
+func (a Admin) Backlog(ctx context.Context, topic, name string) (messages uint64, _ error) {
+	topic, err := subscriptionOf(topic, name)
+	if err != nil {
+		return 0, err
+	}
+	var described adminv1.Subscription
+	request := &adminv1.DescribeSubscriptionRequest{Topic: topic, Name: name}
+	if err := a.retried(ctx, adminv1.Admin_DescribeSubscription_FullMethodName, request, &described); err != nil {
+		return 0, err
+	}
+	for _, cursor := range described.Cursors {
+		messages += cursor.BacklogMessages
+	}
+	return messages, nil
 }
 
 // DeleteSubscription deletes a subscription.

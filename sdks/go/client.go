@@ -47,6 +47,7 @@ type Client struct {
 	log         *slog.Logger
 	openTimeout time.Duration
 	heartbeat   time.Duration
+	metrics     *instruments
 
 	// ctx ends whatever is still running when the client is closed.
 	ctx    context.Context
@@ -75,6 +76,7 @@ func NewClient(servers string, options *Options) (*Client, error) {
 		log:         o.Logger,
 		openTimeout: min(positiveOr(o.OpenTimeout, 30*time.Second), longest),
 		heartbeat:   durationOr(o.Heartbeat, 10*time.Second),
+		metrics:     newInstruments(),
 		lives:       map[*life]struct{}{},
 		heldIDs:     map[transactionalID]*heldID{},
 	}

@@ -24,6 +24,21 @@ const (
 	KeyShared = pb.SubscriptionType_SUBSCRIPTION_TYPE_KEY_SHARED
 )
 
+// ParseSubscriptionType reads a type from a configuration: exclusive, failover, shared, or key_shared (also as key-shared).
+func ParseSubscriptionType(text string) (SubscriptionType, error) {
+	switch text {
+	case "exclusive":
+		return Exclusive, nil
+	case "failover":
+		return Failover, nil
+	case "shared":
+		return Shared, nil
+	case "key_shared", "key-shared":
+		return KeyShared, nil
+	}
+	return 0, refusal(ReasonInvalidRequest, "%.80q is no subscription type: use exclusive, failover, shared or key_shared", text)
+}
+
 // Start is where a new subscription begins.
 type Start = pb.SubscriptionStart
 

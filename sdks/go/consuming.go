@@ -62,7 +62,7 @@ type consuming struct {
 
 func newConsuming(opening context.Context, s *source, watch *layoutWatch, ready chan<- *Error) *consuming {
 	return &consuming{
-		link: newLink[pb.ConsumeFrame, pb.ConsumeReply](s.feed.life, watch, s.segment), source: s, feed: s.feed,
+		link: newLink[pb.ConsumeFrame, pb.ConsumeReply](s.feed.life, watch, s.segment, s.feed.consumed.operation), source: s, feed: s.feed,
 		ready: ready, opening: opening, startedAt: monotonic(), from: s.feed.open.Reader, claimsBytes: claimsBytesMax,
 		settleAt: never, leaseAt: never,
 	}

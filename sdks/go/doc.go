@@ -6,5 +6,8 @@
 // Options are structs whose zero values are the defaults; nil is valid for all of them. Errors are of the type [*Error], and
 // errors.Is compares them with a [Kind] or a [Reason].
 //
+// [Client.Typed] sends and receives values, with a serde of the package jsonserde, avroserde or protoserde. The package gemingatest helps
+// to test an application. Metrics go to OpenTelemetry's global meter provider, under the scope "geminga".
+//
 // The packages gemingav1 and adminv1 are the generated stubs.
 package geminga

@@ -44,6 +44,9 @@ type feed struct {
 	// settings are the stored ones, as of the last stream that was opened.
 	settings atomic.Pointer[pb.SubscriptionSettings]
 
+	consumed             tally
+	processing, settling *operation
+
 	// mu is held while a message is taken and decoded, never while one is waited for.
 	mu   sync.Mutex
 	turn int
@@ -61,7 +64,8 @@ func (f *feed) sourcesNow() []*source {
 
 // start opens the streams of these segments; without any, of all, and of those that the topic gains.
 func (f *feed) start(ctx context.Context, c *Client, segments []uint32, createTopic bool) error {
-	f.ready = newSignal()
+	f.ready, f.consumed.operation = newSignal(), c.metrics.receive(f.topic, f.open.Subscription)
+	f.processing, f.settling = c.metrics.process(f.topic, f.open.Subscription), c.metrics.settle(f.topic, f.open.Subscription)
 	return c.open(ctx, func(ctx context.Context, l *life) error {
 		watch, err := watchLayout(ctx, l, f.topic, "consume", f.open.Subscription, createTopic)
 		if err != nil {
@@ -122,6 +126,7 @@ func (f *feed) stop() {
 	if w := f.worker.Load(); w != nil {
 		w.returnWaiting()
 	}
+	f.consumed.record()
 	f.ready.notify()
 }
 
@@ -146,8 +151,12 @@ func (f *feed) take(keep time.Duration, skip func(*source) bool) (*Received, *Er
 		if s.waitsForParent() || (skip != nil && skip(s)) {
 			over = false
 		} else if m, err := s.next(keep, skip == nil && !f.isReader); m != nil || err != nil {
-			if s.current == nil || s.current.next == len(s.current.holds) {
+			isLast := s.current == nil || s.current.next == len(s.current.holds)
+			if isLast {
 				f.turn = (f.turn + 1) % len(f.sources)
+			}
+			if m != nil {
+				f.consumed.add(isLast)
 			}
 			return m, err
 		} else if s.awaitsAdmission { // no other segment overtakes a message that the server may believe to be started
@@ -163,6 +172,7 @@ func (f *feed) take(keep time.Duration, skip func(*source) bool) (*Received, *Er
 		}
 		f.turn = (f.turn + 1) % len(f.sources)
 	}
+	f.consumed.record()
 	switch {
 	case !over && !f.closed.Load():
 		return nil, nil

@@ -68,23 +68,42 @@ func matches(pattern, text string) (found []string) {
 	return found
 }
 
-// blocks returns the code blocks of the SDK's page, and then those of the pages that all SDKs share.
+// blocks returns the code blocks of the SDK's page, and then those of the pages that all SDKs share and of its README.
 func blocks(language string) (found []string) {
 	var pages []string
 	for _, name := range []string{"go", "queues", "requests", "schemas", "transactional-messages"} {
 		pages = append(pages, "../../docs/clients/"+name+".md")
 	}
-	for _, page := range append(pages, must(filepath.Glob("../../docs/guides/*.md"))...) {
-		found = append(found, matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile(page))))...)
+	for _, page := range slices.Concat(pages, must(filepath.Glob("../../docs/guides/*.md")), []string{"README.md"}) {
+		found = append(found, blocksOf(page, language)...)
 	}
 	return found
 }
 
+func blocksOf(page, language string) []string {
+	return matches("(?s)```"+language+"\n(.*?)```", string(must(os.ReadFile(page))))
+}
+
+// importsOf lists the packages that fragments use, beside these.
+func importsOf(fragments []string, beside ...string) (imports string) {
+	known := []string{"context", "errors", "fmt", "os/signal", "strings", "sync/atomic", "syscall", "testing", "time"}
+	for _, own := range []string{"avroserde", "gemingatest", "jsonserde", "protoserde"} {
+		known = append(known, module+"/"+own)
+	}
+	for _, path := range known {
+		isUsed := regexp.MustCompile(`\b` + filepath.Base(path) + `\.[A-Z]`).MatchString(strings.Join(fragments, ""))
+		if isUsed && !slices.Contains(beside, path) {
+			imports += `"` + path + `"; `
+		}
+	}
+	return imports
+}
+
 // framed puts fragments in place of what the first program does with its client.
-func framed(imports string, fragments ...string) string {
+func framed(fragments ...string) string {
 	opening, rest, _ := strings.Cut(blocks("go")[0], "\tproducer :=")
 	_, helpers, _ := strings.Cut(rest, "\n}\n")
-	return strings.Replace(opening, `"fmt"`, imports, 1) + "{\n" + strings.Join(fragments, "}\n{\n") + "}\n}\n" + helpers
+	return strings.Replace(opening, `"fmt"`, importsOf(fragments, "context"), 1) + "{\n" + strings.Join(fragments, "}\n{\n") + "}\n}\n" + helpers
 }
 
 func TestThePageInstallsByAReplaceAndEveryExamplePrintsWhatItSays(t *testing.T) {
@@ -101,14 +120,35 @@ func TestThePageInstallsByAReplaceAndEveryExamplePrintsWhatItSays(t *testing.T) 
 	// tidy reads the tests of dependencies too, whose modules no build puts into the cache.
 	outside{t: t, dir: "."}.shell("go mod tidy -diff")
 	o := newOutside(t, strict.URL)
-	examples := slices.DeleteFunc(blocks("go"), isWorker)
-	write(filepath.Join(o.dir, "main.go"), []byte(examples[0]))
-	o.shell(blocks("sh")[0])
-	o.run(examples[0])
-	o.run(framed(`"fmt"; "sync/atomic"; "time"`, examples[1:]...))
+	first, install := blocks("go")[0], blocks("sh")[0]
+	want(t, blocksOf("README.md", "go")[0], first)
+	want(t, blocksOf("README.md", "sh")[0], install)
+	write(filepath.Join(o.dir, "main.go"), []byte(first))
+	o.shell(install)
+	o.run(first)
+	for _, optional := range []string{"avro", "jsonschema", "testcontainers"} {
+		if strings.Contains(o.shell("cat go.mod go.sum"), optional) {
+			t.Errorf("the first program depends on %s", optional)
+		}
+	}
+
+	var fragments, tests []string
+	for _, example := range blocks("go") {
+		switch {
+		case example == first || isWorker(example):
+		case strings.Contains(example, "func Test"):
+			tests = append(tests, example)
+		default:
+			fragments = append(fragments, example)
+		}
+	}
+	write(filepath.Join(o.dir, "main.go"), []byte(framed(fragments...)))
+	write(filepath.Join(o.dir, "main_test.go"), []byte("package main\nimport ("+importsOf(tests)+`geminga "`+module+"\")\n"+strings.Join(tests, "")))
+	o.shell("go mod tidy; go test -vet=off . >&2")
+	o.run(framed(fragments...))
 	t.Run("the worker finishes its messages on SIGTERM and costs no attempt", func(t *testing.T) {
 		o.t = t
-		o.terminate(framed(`"fmt"; "os/signal"; "syscall"; "time"`, blocks("go")[slices.IndexFunc(blocks("go"), isWorker)]))
+		o.terminate(framed(blocks("go")[slices.IndexFunc(blocks("go"), isWorker)]))
 	})
 }
 

@@ -38,6 +38,7 @@ func (s *publishing) failSome(b *batch, refused map[int]*Error) {
 		if b.uncertain {
 			err = failure(ErrIndeterminate, "%s", err.words())
 		}
+		s.operation.count(1, err.errorType())
 		b.outcome.invalid = append(b.outcome.invalid, invalidMessage{place, err})
 	}
 }

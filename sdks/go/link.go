@@ -24,6 +24,8 @@ type link[Out, In any] struct {
 	layout  *layout
 	way     way
 	backoff backoff
+	// operation has the metrics of its producer or consumer.
+	operation *operation
 
 	// line is nil between two streams; the next one is not opened before retryAt.
 	line    *line[Out, In]
@@ -36,9 +38,9 @@ type link[Out, In any] struct {
 	leaveBy instant
 }
 
-func newLink[Out, In any](l *life, watch *layoutWatch, segment uint32) link[Out, In] {
+func newLink[Out, In any](l *life, watch *layoutWatch, segment uint32, o *operation) link[Out, In] {
 	log := l.client.log.With("topic", watch.topic, "segment", segment)
-	return link[Out, In]{life: l, log: log, segment: segment, watch: watch, layout: watch.get(), leaveBy: never}
+	return link[Out, In]{life: l, log: log, segment: segment, watch: watch, layout: watch.get(), operation: o, leaveBy: never}
 }
 
 // channels are those of the line; nil, which is never ready, without one.
@@ -158,6 +160,9 @@ func (k *link[Out, In]) moveOn(now instant) {
 func (k *link[Out, In]) broken(err *Error, now instant) {
 	k.drop()
 	k.watch.refused(err)
+	if err.Retry != RetryNever {
+		k.operation.onRetry(err)
+	}
 	k.retryAt = now
 	if !k.way.broken(err) {
 		k.retryAt = now.add(k.backoff.pause(err.RetryAfter))

@@ -87,8 +87,19 @@ func (s Settling) Wait(ctx context.Context) error {
 	if s.request == nil {
 		return notHeld()
 	}
+	var settling *operation
+	if s.source != nil {
+		settling = s.source.feed.settling
+	}
+	since := settling.begin()
+	err := s.wait(ctx)
+	settling.end(since, err.errorType())
+	return err.plain()
+}
+
+func (s Settling) wait(ctx context.Context) *Error {
 	if err := await(ctx, s.Done()); err != nil {
 		return interrupted(ErrIndeterminate, err, "the settle is not confirmed yet")
 	}
-	return s.request.err.plain()
+	return s.request.err
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // messageOverhead is what a message costs the producer's memory beyond its own bytes.
@@ -39,7 +37,7 @@ type ProducerOptions struct {
 	Linger time.Duration
 	// MemoryBytes is what all messages without an answer may hold; beyond it a send waits. Default 64 MiB.
 	MemoryBytes int
-	// MessageTimeout is the time from a send to its answer, after which it fails. Default 60 s.
+	// MessageTimeout is the time from a send to its answer, after which it fails. Default 2 minutes.
 	MessageTimeout time.Duration
 	Access         Access
 	// TopicMustExist refuses a missing topic, also where its namespace would create it.
@@ -56,7 +54,8 @@ type Producer struct {
 	options  ProducerOptions
 	batching batching
 	watch    *layoutWatch
-	memory   *semaphore.Weighted
+	memory   *memory
+	sends    *operation
 	numbers  *numbers
 	// taking ends when it is closed.
 	taking     context.Context
@@ -109,8 +108,9 @@ func (c *Client) Producer(ctx context.Context, topic string, options *ProducerOp
 		return nil, err
 	}
 	o.MemoryBytes = positiveOr(o.MemoryBytes, 64<<20)
-	o.MessageTimeout = positiveOr(o.MessageTimeout, time.Minute)
-	p := &Producer{options: o, memory: semaphore.NewWeighted(int64(o.MemoryBytes)), numbers: newNumbers(o.Name != ""), lanes: map[uint32]*lane{}}
+	o.MessageTimeout = positiveOr(o.MessageTimeout, 2*time.Minute)
+	p := &Producer{options: o, memory: newMemory(o.MemoryBytes), numbers: newNumbers(o.Name != ""), lanes: map[uint32]*lane{}}
+	p.sends = c.metrics.send(topic)
 	p.batching = batching{
 		bytesMax:    min(positiveOr(o.BatchBytesMax, 64<<10), MessageBytesMax),
 		messagesMax: min(positiveOr(o.BatchMessagesMax, 4096), 65536),
@@ -124,7 +124,8 @@ func (c *Client) Producer(ctx context.Context, topic string, options *ProducerOp
 		}
 		p.life, l.stop, l.unobserved = l, p.stop, new(unobserved)
 		p.taking, p.stopTaking = context.WithCancel(l.ctx)
-		l.drain = func() error { p.streams.Wait(); return nil }
+		unobserve := c.metrics.observe(topic, p.memory)
+		l.drain = func() error { p.streams.Wait(); unobserve(); return nil }
 		return nil
 	})
 	if err != nil {
@@ -177,6 +178,14 @@ func (p *Producer) SendExpecting(ctx context.Context, m Message, offset uint64) 
 }
 
 func (p *Producer) take(ctx context.Context, m *Message, expected *uint64, txn *Transaction) (Pending, error) {
+	pending, err := p.queue(ctx, m, expected, txn)
+	if err != nil {
+		p.sends.count(1, asError(err).errorType())
+	}
+	return pending, err
+}
+
+func (p *Producer) queue(ctx context.Context, m *Message, expected *uint64, txn *Transaction) (Pending, error) {
 	if err := ctx.Err(); err != nil {
 		return Pending{}, interrupted(ErrNotSent, err, "the message was not taken")
 	}
@@ -194,7 +203,7 @@ func (p *Producer) take(ctx context.Context, m *Message, expected *uint64, txn *
 		place = slices.Index(layout.segments, p.options.Route(*m, slices.Clone(layout.segments)))
 	}
 	e.cost = int64(min(e.size+messageOverhead, p.options.MemoryBytes)) // one that is larger than the memory goes alone
-	if !p.memory.TryAcquire(e.cost) {
+	if !p.memory.tryAcquire(e.cost) {
 		if err := p.awaitMemory(ctx, e.cost); err != nil {
 			return Pending{}, err
 		}
@@ -202,7 +211,7 @@ func (p *Producer) take(ctx context.Context, m *Message, expected *uint64, txn *
 	}
 	pending, err := p.add(m, e, layout, place, now)
 	if err != nil {
-		p.memory.Release(e.cost)
+		p.memory.release(e.cost)
 	}
 	return pending, err.plain()
 }
@@ -212,7 +221,7 @@ func (p *Producer) awaitMemory(ctx context.Context, cost int64) *Error {
 	defer cancel()
 	defer context.AfterFunc(p.taking, cancel)()
 	switch {
-	case p.memory.Acquire(limited, cost) == nil:
+	case p.memory.acquire(limited, cost):
 		return nil
 	case ctx.Err() != nil:
 		return interrupted(ErrNotSent, ctx.Err(), "the producer's memory is full")

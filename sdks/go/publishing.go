@@ -43,7 +43,7 @@ type publishing struct {
 }
 
 func newPublishing(p *Producer, l *lane, segment uint32) *publishing {
-	return &publishing{link: newLink[pb.PublishFrame, pb.PublishReply](p.life, p.watch, segment), producer: p, lane: l, owedSince: never}
+	return &publishing{link: newLink[pb.PublishFrame, pb.PublishReply](p.life, p.watch, segment, p.sends), producer: p, lane: l, owedSince: never}
 }
 
 func (s *publishing) run() {
@@ -242,7 +242,9 @@ func (s *publishing) expire(now instant) {
 
 // answer frees a batch's memory before anybody hears of it.
 func (s *publishing) answer(b *batch, receipt Receipt, err *Error) {
-	s.producer.memory.Release(b.cost)
+	s.producer.memory.release(b.cost)
+	s.operation.count(b.count(), err.errorType())
+	s.operation.end(b.since, err.errorType())
 	if b.txn != nil {
 		err = b.txn.answered(err)
 	}

@@ -115,6 +115,7 @@ func (s *publishing) onRefused(refused *pb.BatchRefused, now instant) {
 		s.onBroken(err, now)
 	case err.Reason == ReasonOutOfSequence && s.followsInvalid:
 	case err.Retry != RetryNever:
+		s.operation.onRetry(err)
 		// A batch that is out of sequence after a refused one needs no backoff of its own.
 		if s.trouble = lastCause(s.trouble, err); s.holdUntil <= now {
 			s.holdUntil = now.add(s.backoff.pause(0))

@@ -61,7 +61,10 @@ func (c *Client) Pull(ctx context.Context, topic, subscription string, options *
 		}
 	}
 	var reply pb.PullResponse
-	if _, err := c.call(ctx, c.openTimeout+wait, pb.Subscriber_Pull_FullMethodName, request, &reply); err != nil {
+	receiving := c.metrics.receive(topic, subscription)
+	since := receiving.begin()
+	_, err = c.call(ctx, c.openTimeout+wait, pb.Subscriber_Pull_FullMethodName, request, &reply)
+	if receiving.end(since, asError(err).errorType()); err != nil {
 		return nil, err
 	}
 	for _, delivery := range reply.Deliveries {
@@ -78,13 +81,11 @@ func (c *Client) Pull(ctx context.Context, topic, subscription string, options *
 			c.log.Warn("messages that cannot be decoded are rejected", "topic", topic, "error", damage.asError(), "reject", failed)
 		}
 	}
+	receiving.count(len(pulled), "")
 	return pulled, nil
 }
 
 func (p *pull) settle(ctx context.Context, a ask, first, last uint64) error {
-	if p == nil { // made by hand
-		return notHeld()
-	}
 	if err := a.check(); err != nil {
 		return err
 	}
@@ -106,7 +107,14 @@ func (p *pull) settle(ctx context.Context, a ask, first, last uint64) error {
 }
 
 func (m *Pulled) ask(ctx context.Context, a ask) error {
-	return m.from.settle(ctx, a, m.offset, m.offset)
+	if m.from == nil { // made by hand
+		return notHeld()
+	}
+	settling := m.from.client.metrics.settle(m.from.topic, m.from.subscription)
+	since := settling.begin()
+	err := m.from.settle(ctx, a, m.offset, m.offset)
+	settling.end(since, asError(err).errorType())
+	return err
 }
 
 // Accept acknowledges the message.

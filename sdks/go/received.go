@@ -3,6 +3,8 @@ package geminga
 import (
 	"context"
 	"time"
+
+	"geminga.io/sdks/go/internal/recording"
 )
 
 // Received is a message that belongs to its consumer until it is settled, its lease expires, or the server revokes it; its methods
@@ -17,9 +19,14 @@ type Received struct {
 	source *source
 	hold   *hold
 	call   callRef
+	// recorded is set for a message of gemingatest, which has no source.
+	recorded *recording.Log
 }
 
 func (m *Received) ask(a ask) Settling {
+	if m.recorded != nil {
+		return recordSettle(m.recorded, a)
+	}
 	if m.source == nil { // made by hand
 		return settlingFailed(notHeld())
 	}

@@ -93,6 +93,9 @@ func (c *Client) RequestWith(ctx context.Context, topic string, m Message, optio
 
 // Reply sends the reply to a request ([Client.Request]). It returns false if nobody waits for it any more, and does not settle the message.
 func (m *Received) Reply(ctx context.Context, reply Message) (bool, error) {
+	if m.recorded != nil {
+		return recordReply(ctx, m.recorded, reply)
+	}
 	if m.source == nil { // made by hand
 		return false, notHeld()
 	}

@@ -78,11 +78,13 @@ func (p *Producer) requeue(b *batch, from *lane, now instant) {
 			}
 		}
 		if to.fenced != nil {
+			p.sends.count(1, to.fenced.errorType())
 			old.moved = append(old.moved, Pending{outcome: &outcome{done: alreadyDone, err: to.fenced}})
 			continue
 		}
 		if to != from && b.expected != nil {
 			err := refusal(ReasonLayoutChanged, "a split moved the key to another segment, where the expected offset does not apply; the message was not stored")
+			p.sends.count(1, err.errorType())
 			old.moved = append(old.moved, Pending{outcome: &outcome{done: alreadyDone, err: err}})
 			continue
 		}
@@ -93,7 +95,7 @@ func (p *Producer) requeue(b *batch, from *lane, now instant) {
 		pending.outcome.carry(old)
 		pending.observe()
 	}
-	p.memory.Release(cost)
+	p.memory.release(cost)
 	if b.txn != nil {
 		_ = b.txn.answered(nil)
 	}

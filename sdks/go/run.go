@@ -279,24 +279,27 @@ func (r *runner) call(c *call, handler func(context.Context) error, messages ...
 	defer isolation.inWork.Add(-1)
 	err := errors.New("the handler has ended its goroutine")
 	c.begin(messages)
+	processing := r.consumer.feed.processing
+	since := processing.begin()
 	defer func() {
 		panicked := recover()
 		overdue, transactions := c.end(r.ctx)
-		result := ask{verb: verbAccept}
+		result, failed := ask{verb: verbAccept}, ""
 		switch {
 		case overdue != nil:
 			r.watchdog.onReturned(overdue)
-			result = askFailed(overdue.reason)
+			result, failed = askFailed(overdue.reason), string(ReasonDeadlineExceeded)
 		case panicked != nil:
 			reason := fmt.Sprintf("panic: %v", panicked)
 			r.logFailure(messages[0], fmt.Errorf("%s\n%s", reason, debug.Stack()))
-			result = askFailed(reason)
+			result, failed = askFailed(reason), failedInHandler
 		case err != nil && r.ctx.Err() != nil:
-			result = askGiveBack(0)
+			result, failed = askGiveBack(0), string(ErrClosed)
 		case err != nil:
 			r.logFailure(messages[0], err)
-			result = askFailed(fmt.Sprint(err)) // survives a nil pointer in the interface
+			result, failed = askFailed(fmt.Sprint(err)), failedInHandler // survives a nil pointer in the interface
 		}
+		processing.end(since, failed)
 		for _, t := range transactions {
 			t.onHandlerEnd(result.reason)
 		}

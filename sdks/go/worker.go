@@ -88,6 +88,10 @@ func (w *worker) take(t *waiter) (*Received, *Error) {
 	m := w.next(t, now)
 	if m != nil {
 		t.places, t.taken, w.pollsUntil = t.places-1, t.taken+1, 0
+		j := m.hold.job
+		w.feed.consumed.add(j == &j.run.jobs[len(j.run.jobs)-1])
+	} else {
+		w.feed.consumed.record()
 	}
 	if w.places > 0 && (m != nil || t.isComplete) && w.jobs.next(now) != nil {
 		w.feed.ready.notify()

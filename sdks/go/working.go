@@ -63,7 +63,7 @@ func (f *feed) startWorker(ctx context.Context) *Error {
 	w := &worker{feed: f, wake: newSignal(), jobs: newJobs(), sources: map[uint32]*source{}, active: map[uint32]bool{}, isPool: true}
 	ready, o := make(chan *Error, 1), f.open
 	s := &working{
-		link: newLink[pb.WorkFrame, pb.WorkReply](f.life, f.watch, noSegment), worker: w,
+		link: newLink[pb.WorkFrame, pb.WorkReply](f.life, f.watch, noSegment, f.consumed.operation), worker: w,
 		ready: ready, startedAt: monotonic(), flying: map[uint64]*source{},
 		frame: &pb.OpenWork{
 			Topic: f.topic, Subscription: o.Subscription, ConsumerName: o.ConsumerName, Instance: rand.Uint64() | 1,

@@ -290,6 +290,8 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 			return nil, err
 		}
 		return show(&geminga.Stored{Message: *reply}, 0), nil
+	case "send_typed", "receive_typed":
+		return useTyped(client, r)
 	case "schemas":
 		return d.keep(r, client.Schemas(r.Namespace), nil)
 	case "seek":
@@ -334,11 +336,7 @@ func administer(admin geminga.Admin, r *request) (_ object, err error) {
 		}
 		return object{"topics": names}, err
 	case "backlog":
-		subscription, err := admin.Subscription(ctx, r.Topic, r.Subscription)
-		messages := uint64(0)
-		for _, cursor := range subscription.GetCursors() {
-			messages += cursor.BacklogMessages
-		}
+		messages, err := admin.Backlog(ctx, r.Topic, r.Subscription)
 		return object{"messages": messages}, err
 	default:
 		log.Fatalf("%s is no op", r.Op)

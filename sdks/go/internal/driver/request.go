@@ -35,6 +35,9 @@ type request struct {
 	Filter                                 string
 	Priority                               uint8
 	Queue                                  *queue
+	Format                                 string
+	Order                                  Order
+	Count                                  int
 
 	TokenFile           string  `json:"token_file"`
 	CAFile              string  `json:"ca_file"`
@@ -137,10 +140,11 @@ func (r *request) settings() geminga.Settings {
 	if r.Type == "" {
 		return geminga.Settings{}
 	}
-	types := map[string]geminga.SubscriptionType{
-		"exclusive": geminga.Exclusive, "failover": geminga.Failover, "shared": geminga.Shared, "key_shared": geminga.KeyShared,
+	kind, err := geminga.ParseSubscriptionType(r.Type)
+	if err != nil {
+		log.Fatal(err)
 	}
-	return geminga.Settings{Type: types[r.Type], Lease: r.LeaseMs.duration(), AttemptsMax: r.AttemptsMax}
+	return geminga.Settings{Type: kind, Lease: r.LeaseMs.duration(), AttemptsMax: r.AttemptsMax}
 }
 
 func position(raw json.RawMessage) geminga.Position {
