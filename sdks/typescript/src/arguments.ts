@@ -39,6 +39,22 @@ export function fullTopic(topic: string): string {
   return topic.includes("/") ? topic : `public/default/${topic}`;
 }
 
+export function text(name: string, value: string): string {
+  if (typeof value === "string") return value;
+  throw unexpected(name, value, "a string");
+}
+
+export function callable<T>(name: string, value: T): T {
+  if (typeof value === "function") return value;
+  throw unexpected(name, value, "a function");
+}
+
+/** The name of a value among the choices. A value of a newer server has the first name. */
+export function nameIn<Name extends string>(choices: Record<Name, number>, value: number | undefined): Name {
+  const names = Object.keys(choices) as Name[];
+  return names.find((name) => choices[name] === value) ?? (names[0] as Name);
+}
+
 /** Takes `host`, `host:port` and URLs, and returns each as `host:port`. */
 export function parseServers(servers: string | readonly string[]): { addresses: string[]; isTls: boolean } {
   const parts = String(servers)

@@ -7,11 +7,13 @@ import { now } from "./time.js";
 
 const FILE_BYTES_MAX = 1 << 20;
 
+/** The files and names for TLS. */
 export interface TlsOptions {
   /** The CAs to trust instead of Node's. */
   caFile?: string;
   /** The client's certificate, with `keyFile`. */
   certFile?: string;
+  /** The key of the client's certificate. */
   keyFile?: string;
   /** The name in the servers' certificates, if it is not the host of their address. */
   serverName?: string;

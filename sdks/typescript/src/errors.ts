@@ -9,11 +9,15 @@ export type Retry = "safe" | "never" | "same_sequence";
 
 /** The base class of the SDK's errors. */
 export class GemingaError extends Error {
+  /** The name of its class. */
   override readonly name: string = this.constructor.name;
+  /** Whether the call may be repeated. */
   readonly retry: Retry = "never";
+  /** The reason of a refusal. */
   readonly reason?: Reason;
   /** The pause that the server suggests. */
   readonly retryAfterMs: number = 0;
+  /** Further facts about a refusal. */
   readonly details: Readonly<Record<string, string>> = {};
 }
 
@@ -67,6 +71,22 @@ export class ClosedError extends GemingaError {
   }
 }
 
+/** A stored message cannot be read. */
+export class DamagedError extends GemingaError {}
+
+/** A value is no valid one of its type, and another attempt would fail too. Reject its message. */
+export class DecodeError extends DamagedError {
+  constructor(cause: unknown) {
+    super(`the value cannot be decoded: ${causeOf(cause)}`, { cause });
+  }
+}
+
+/** The kind of an error, as the manual names it. */
+export function kindOf(error: GemingaError): string {
+  const name = error instanceof DamagedError ? "Damaged" : error.name.replace(/Error$/, "");
+  return name.replace(/\B[A-Z]/g, "_$&").toLowerCase();
+}
+
 export function invalid(message: string): RefusedError {
   return new RefusedError("INVALID_REQUEST", message);
 }
@@ -74,6 +94,13 @@ export function invalid(message: string): RefusedError {
 export function tooOld(answer: string): RefusedError {
   const message = `this SDK needs Geminga 0.4.0 at feature level 17: upgrade the cluster, or check the address (${answer})`;
   return new RefusedError("INVALID_REQUEST", message, { details: { feature_level: "17" } });
+}
+
+/** Replaces the error of a server that lacks a call, which a later version than `tooOld` names has brought. */
+export function lacking(feature: string, level: number, error: GemingaError): GemingaError {
+  if (!error.details.feature_level || !error.message.endsWith("(UNIMPLEMENTED)")) return error;
+  const message = `the server does not support ${feature}: upgrade it to feature level ${level}`;
+  return new RefusedError("INVALID_REQUEST", message, { details: { feature_level: `${level}` } });
 }
 
 /** Whether a pause alone may help. A limit or another consumer needs somebody to act. */
@@ -104,6 +131,11 @@ export function withNote(error: GemingaError, note: string): GemingaError {
 
 export function typed(error: unknown): GemingaError {
   return error instanceof GemingaError ? error : new GemingaError(describe(error), { cause: error });
+}
+
+/** The text of a library's error, without its class. */
+export function causeOf(error: unknown): string {
+  return error instanceof Error ? error.message : describe(error);
 }
 
 /** The text of any thrown value. */

@@ -25,6 +25,7 @@ export interface Message {
   headers?: Readonly<Record<string, Bytes>> | Iterable<readonly [string, Bytes]>;
   /** For the filters of subscriptions. */
   subject?: string;
+  /** The time of the event, as the application sees it. */
   eventTimeMs?: number;
   /** Shared and key-shared subscriptions do not get the message earlier. */
   deliverAtMs?: number;
@@ -36,14 +37,21 @@ export interface Message {
 
 /** The content of a received message or reply. */
 export class Content {
+  /** Null: it has none. */
   readonly key: Buffer | null;
+  /** Null is not the same as empty. */
   readonly value: Buffer | null;
   /** The first value of each name, if that is text. */
   readonly headers: Readonly<Record<string, string>>;
+  /** For the filters of subscriptions. */
   readonly subject: string | undefined;
+  /** The time of the event, as the application sees it. */
   readonly eventTimeMs: number | undefined;
+  /** The earliest delivery on shared and key-shared subscriptions. */
   readonly deliverAtMs: number | undefined;
+  /** From 0 to 31. */
   readonly priority: number;
+  /** The time to live. */
   readonly ttlMs: number | undefined;
   readonly #wire: WireMessage;
 
@@ -58,6 +66,11 @@ export class Content {
     this.deliverAtMs = numberOf(wire.deliverAtMs);
     this.priority = wire.priority ?? 0;
     this.ttlMs = numberOf(wire.ttlMs);
+  }
+
+  /** @internal */
+  get wire(): WireMessage {
+    return this.#wire;
   }
 
   /** The value as UTF-8; empty for null. */
@@ -81,14 +94,14 @@ export function numberOf(value: bigint | undefined): number | undefined {
   return value === undefined ? undefined : Number(value);
 }
 
-/** Checks and copies a message, and adds the active OpenTelemetry context. */
-export function toWire(message: Message): WireMessage {
+/** Checks and copies a message, and adds the active OpenTelemetry context. `encoded` replaces its value, and is not copied. */
+export function toWire(message: Message, encoded?: Buffer | null): WireMessage {
   if (isUint8Array(message)) throw unexpected("the message", message, "an object such as { value }");
   const isReceived = message instanceof Content;
   const { key, value, headers, subject, priority } = isReceived ? message : known("the message", message, FIELDS);
   const wire: WireMessage = {
     key: key === undefined || key === null ? undefined : copy("key", key),
-    value: value === null ? undefined : copy("value", value),
+    value: encoded !== undefined ? (encoded ?? undefined) : value === null ? undefined : copy("value", value),
     headers: new Map(),
     otherHeaders: [],
     eventTimeMs: millis("eventTimeMs", message.eventTimeMs),
@@ -116,6 +129,11 @@ export function addHeaders(wire: WireMessage, headers: NonNullable<Message["head
     else wire.otherHeaders.push({ name, value });
     names.add(name);
   }
+}
+
+export function removeHeader(wire: WireMessage, name: string): void {
+  wire.headers.delete(name);
+  if (wire.otherHeaders.length > 0) wire.otherHeaders = wire.otherHeaders.filter((other) => other.name !== name);
 }
 
 /** A little less than the encoded size. The server applies the exact limit. */

@@ -11,6 +11,7 @@ const BYTES_PER_NAME = 1 << 20;
 
 /** The position of a stored message. */
 export interface Receipt {
+  /** The segment (partition). */
   segment: number;
   /** Undefined for a duplicate whose offset the server has forgotten. */
   offset: number | undefined;
@@ -32,17 +33,29 @@ export type Origin = Pick<SendRequest, "topic" | "producerName" | "layoutEpoch" 
 /** The messages without an outcome. One call is in flight, so each segment stores them in their order. */
 export class Outbox {
   bytes = 0;
+  /** The messages that were stored so far. */
+  stored = 0;
+  /** Set once a newer producer has taken the name over. */
+  fenced: GemingaError | undefined;
   #queue: PendingSend[] = [];
   #request: SendRequest | undefined;
   /** The call's messages without an outcome, by their index in it. */
   readonly #open = new Map<number, PendingSend>();
   /** An attempt may have stored them. */
   #isInDoubt = false;
-  #sequence = 1n;
+  #sequence: bigint;
+  readonly #isNamed: boolean;
   #keylessBytes = 0;
   #lastError: GemingaError | undefined;
 
-  constructor(private readonly origin: Origin) {}
+  /** @param nextSequence Set if the application has chosen the name. */
+  constructor(
+    private readonly origin: Origin,
+    nextSequence?: bigint,
+  ) {
+    this.#sequence = nextSequence ?? 1n;
+    this.#isNamed = nextSequence !== undefined;
+  }
 
   get oldest(): PendingSend | undefined {
     return this.#open.values().next().value ?? this.#queue[0];
@@ -81,8 +94,16 @@ export class Outbox {
     const refused: [number, Sent][] = [];
     for (const index of this.#open.keys()) {
       const sent = receipts[index] as Sent;
-      if (sent.reason) refused.push([index, sent]);
-      else this.#take(index).resolve({ segment: sent.segment, offset: numberOf(sent.offset), duplicate: sent.duplicate });
+      if (sent.reason) {
+        refused.push([index, sent]);
+      } else {
+        this.stored++;
+        this.#take(index).resolve({ segment: sent.segment, offset: numberOf(sent.offset), duplicate: sent.duplicate });
+      }
+    }
+    if (this.#isNamed && refused.some(([, sent]) => sent.reason === "SEQUENCE_CONFLICT")) {
+      this.#isInDoubt ||= refused.some(([, sent]) => sent.repeat && !sent.retrySafe);
+      return this.#onFenced();
     }
     const mustWait = (sent: Sent): boolean => (this.origin.txn ? sent.retrySafe : sent.repeat);
     const waiting = refused.find(([, sent]) => mustWait(sent));
@@ -99,6 +120,7 @@ export class Outbox {
 
   /** Returns the error if the next call should wait. */
   onError(ofAttempt: GemingaError): GemingaError | undefined {
+    if (this.#isNamed && ofAttempt.reason === "SEQUENCE_CONFLICT") return this.#onFenced();
     const error = withLastRefusal(ofAttempt, this.#lastError);
     this.#lastError = error;
     this.#isInDoubt ||= error.retry === "same_sequence";
@@ -110,6 +132,20 @@ export class Outbox {
     }
     this.#requeue();
     return undefined;
+  }
+
+  /** Fails the messages of the call that have an error. True: the call must not be made. No attempt may be in flight. */
+  withhold(errorOf: (message: Message) => GemingaError | undefined): boolean {
+    const errors = (this.#request?.messages ?? []).map(errorOf);
+    const first = errors.find(Boolean);
+    if (!first) return false;
+    for (const index of this.#open.keys()) {
+      // A call in doubt can only be repeated whole.
+      const error = this.#isInDoubt ? unknownOutcome(first) : errors[index];
+      if (error) this.#take(index).reject(error);
+    }
+    this.#requeue();
+    return true;
   }
 
   /** Fails the messages whose time is over. No attempt may be in flight. */
@@ -128,10 +164,21 @@ export class Outbox {
   #number(messages: Message[], bytes: number): Pick<SendRequest, "producerName" | "firstSequence"> {
     if (this.origin.txn) return { producerName: "", firstSequence: 0n };
     const [firstSequence, isKeyless] = [this.#sequence, messages.every((message) => !message.key)];
+    this.#sequence += BigInt(messages.length);
+    if (this.#isNamed) return { producerName: this.origin.producerName, firstSequence };
     const turn = isKeyless ? Math.floor(this.#keylessBytes / BYTES_PER_NAME) % KEYLESS_NAMES : 0;
     if (isKeyless) this.#keylessBytes += Math.min(bytes, BYTES_PER_NAME);
-    this.#sequence += BigInt(messages.length);
     return { producerName: `${this.origin.producerName}-${turn}`, firstSequence };
+  }
+
+  #onFenced(): undefined {
+    const text = `a newer producer has the name ${this.origin.producerName}: close this one, and give each producer its own name`;
+    const error = new RefusedError("PRODUCER_FENCED", text);
+    [this.fenced, this.#lastError] = [error, undefined];
+    for (const index of this.#open.keys()) this.#take(index).reject(this.#isInDoubt ? unknownOutcome(error) : error);
+    for (const send of this.#queue.splice(0)) send.reject(error);
+    this.bytes = 0;
+    return undefined;
   }
 
   #take(index: number): PendingSend {

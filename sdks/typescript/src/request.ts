@@ -1,7 +1,7 @@
 import { fullTopic, integer, known } from "./arguments.js";
 import { type GemingaError, IndeterminateError, invalid, NotSentError, typed } from "./errors.js";
 import { MessagesService, SendRequest, Message as WireMessage } from "./gen/geminga/v1/messages.js";
-import { addHeaders, Content, type Message, toWire } from "./message.js";
+import { addHeaders, Content, type Message, removeHeader, toWire } from "./message.js";
 import type { Transport } from "./transport.js";
 
 const CORRELATION_ID = "correlation-id";
@@ -10,6 +10,7 @@ const INBOX = /^([^/]+\/[^/]+\/)?[^/]*(inbox~[0-9a-f]{32}~[0-9a-f]{32})$/;
 /** The broker ends a request at its timeout. If it is silent for this much longer, the client does. */
 const MARGIN_MS = 2000;
 
+/** The options of a request. */
 export interface RequestOptions {
   /** Also the request's time to live. At most an hour. Default: 30,000. */
   timeoutMs?: number;
@@ -30,6 +31,7 @@ export async function sendRequest(
   ]);
   const call = { topic: fullTopic(topic), message: toWire(message), needsSubscription };
   const attempt = async (leftMs: number): Promise<Content> => {
+    await transport.heldSchemas.admit(call.topic, call.message, leftMs);
     const timed = { ...call, timeoutMs: BigInt(Math.max(Math.ceil(leftMs), 1)) };
     const reply = await transport.unary(MessagesService.request, timed, leftMs + MARGIN_MS).catch((cause: GemingaError) => {
       if (cause.retry !== "same_sequence" || cause.reason === "NO_REPLY") throw cause;
@@ -47,8 +49,7 @@ export async function sendReply(transport: Transport, topic: string, request: Co
   if (!inbox) throw invalid("the header reply-to has no address of an inbox: publish the reply to the queue that it names");
   const [message, id] = [toWire(reply), request.rawHeaders.find(([name]) => name === CORRELATION_ID)];
   if (id) {
-    message.headers.delete(CORRELATION_ID);
-    message.otherHeaders = message.otherHeaders.filter(({ name }) => name !== CORRELATION_ID);
+    removeHeader(message, CORRELATION_ID);
     addHeaders(message, [id]);
   }
   try {

@@ -2,12 +2,14 @@ import { setMaxListeners } from "node:events";
 import { known, millis } from "./arguments.js";
 import { ClosedError, describe, type GemingaError, IndeterminateError, invalid, RefusedError, typed } from "./errors.js";
 import { BeginTransactionRequest, type BeginTransactionResponse, TransactionsService } from "./gen/geminga/v1/transactions.js";
-import type { Message } from "./message.js";
+import { type Message, toWire } from "./message.js";
 import type { Receipt } from "./outbox.js";
 import type { Producer } from "./producer.js";
 import type { Received } from "./received.js";
 import { backOff, now, within } from "./time.js";
 import type { Transport } from "./transport.js";
+import { type Details, TypedProducer } from "./typed/producer.js";
+import { HeldJob } from "./work/held.js";
 import { shortened, type Verb } from "./work/settles.js";
 
 /** Coordinators forget an outcome after 15 minutes. */
@@ -19,6 +21,7 @@ const HANDLER_END_MS = 1000;
 /** After these, the same work may succeed in a new transaction. */
 const REPEATABLE = ["INVALID_HANDLE", "TXN_CONFLICT", "TXN_NOT_OPEN", "TXN_UNKNOWN"];
 
+/** The options of a transaction. */
 export interface TransactionOptions {
   /** A namespace of the topics' tenant. Default: `public/default`. */
   namespace?: string;
@@ -47,7 +50,7 @@ export class Transaction {
   readonly #timeoutAt: number;
   readonly #ack: Verb;
   readonly #producers = new Map<Producer, Producer>();
-  readonly #accepted: Received["origin"][] = [];
+  readonly #accepted: HeldJob[] = [];
   readonly #unanswered = new Set<Promise<unknown>>();
   readonly #failed = Promise.withResolvers<void>();
   readonly #stopping = new AbortController();
@@ -100,26 +103,28 @@ export class Transaction {
   }
 
   /** Sends to the producer's topic. The promise need not be awaited: `commit` waits for it, and reports its failure. */
-  send(producer: Producer, message: Message): Promise<Receipt> {
+  send(producer: Producer, message: Message): Promise<Receipt>;
+  /** Sends a typed value in the same way. */
+  send<Value>(producer: TypedProducer<Value>, value: NoInfer<Value>, details?: Details): Promise<Receipt>;
+  send(given: Producer | TypedProducer<unknown>, input: unknown, details?: Details): Promise<Receipt> {
+    const producer = given instanceof TypedProducer ? given.untyped : given;
     return this.#track(producer?.transport, () => {
       if (this.#failure) throw this.#failure;
       const own = this.#producers.get(producer) ?? producer.inTransaction(this.id, this.#stopping.signal);
       this.#producers.set(producer, own);
-      return own.send(message);
+      return own.enqueue(input, (one) => (given instanceof TypedProducer ? given.wireOf(one, details) : toWire(one as Message)));
     });
   }
 
   /** Acknowledges a message. Call it before the work that may fail: an abort redelivers the message, and counts an attempt. */
   accept(message: Received): void {
-    void this.#track(message?.origin?.session.transport, () => {
-      const { session, job } = message.origin;
-      if (job.stage === "started") {
-        this.#accepted.push({ session, job });
-        if (job.handler) job.abortTransaction = (reason) => this.#onOverdue(reason);
+    const holder = message?.holder;
+    void this.#track(holder?.transport, () => {
+      if (holder instanceof HeldJob && holder.job.stage === "started") {
+        this.#accepted.push(holder);
+        if (holder.job.handler) holder.job.abortTransaction = (reason) => this.#onOverdue(reason);
       }
-      return new Promise<void>((resolve, reject) =>
-        session.settle(job, this.#ack, (error) => (error ? reject(error) : resolve())),
-      );
+      return holder.settle(this.#ack);
     });
   }
 

@@ -15,13 +15,17 @@ import {
   UnavailableError,
   withLastRefusal,
 } from "./errors.js";
+import { HeldSchemas } from "./schemas/held.js";
 import { errorOf } from "./status.js";
 import { backOff, now, Silence, within } from "./time.js";
 
+/** Gets the SDK's warnings. */
 export interface Logger {
+  /** Logs one line. */
   warn(message: string): void;
 }
 
+/** The options of a client. */
 export interface ClientOptions {
   /** A function is asked before each call, so it should cache its token. */
   token?: Token;
@@ -37,9 +41,19 @@ export interface ClientOptions {
 
 /** A method of a generated service, such as `AdminService.createTopic`. */
 export interface Method<Request, Reply> {
+  /** Its path in gRPC. */
   path: string;
+  /** Encodes a request. */
   requestSerialize: (request: Request) => Buffer;
+  /** Decodes a reply. */
   responseDeserialize: (bytes: Buffer) => Reply;
+}
+
+export interface CallOptions {
+  /** Cancels the call, which then fails with `ClosedError`. */
+  signal?: AbortSignal;
+  /** Gets the term of a cluster that has a standby. */
+  onTerm?(term: string): void;
 }
 
 interface StreamEvents<Request, Reply> {
@@ -55,6 +69,9 @@ export class Transport {
   readonly openTimeoutMs: number;
   readonly #closing = new AbortController();
   readonly closed: AbortSignal = this.#closing.signal;
+  readonly heldSchemas = new HeldSchemas(this);
+  /** The settles of pulled messages that have no answer yet. */
+  readonly settling = new Set<Promise<void>>();
   readonly #addresses: string[];
   readonly #connections = new Set<Connection>();
   readonly #credentials: ReturnType<typeof tlsSource>;
@@ -88,13 +105,20 @@ export class Transport {
   }
 
   /** Makes one attempt. After `UnavailableError` nothing was sent. */
-  async unary<Request, Reply>(method: Method<Request, Reply>, request: Request, timeoutMs: number): Promise<Reply> {
+  async unary<Request, Reply>(
+    method: Method<Request, Reply>,
+    request: Request,
+    timeoutMs: number,
+    { signal, onTerm }: CallOptions = {},
+  ): Promise<Reply> {
     const [bytes, deadline] = [serialize(method, request), Date.now() + Math.ceil(timeoutMs)];
     return this.#use(
       timeoutMs,
       (connection, metadata) =>
         new Promise((resolve, reject) => {
+          if (signal?.aborted) return reject(new ClosedError("call"));
           const { path, responseDeserialize } = method;
+          const cancel = (): void => call.cancel();
           const call = connection.grpc.makeUnaryRequest(
             path,
             () => bytes,
@@ -103,12 +127,15 @@ export class Transport {
             metadata,
             { deadline },
             (error, reply) => {
-              if (error) return reject(errorOf(error));
+              signal?.removeEventListener("abort", cancel);
+              if (error) return reject(signal?.aborted ? new ClosedError("call") : errorOf(error));
               connection.heard();
               resolve(reply as Reply);
             },
           );
           connection.track(call);
+          signal?.addEventListener("abort", cancel);
+          if (onTerm) call.on("metadata", (headers: Metadata) => headers.get("geminga-term").map(String).forEach(onTerm));
         }),
     );
   }
@@ -171,6 +198,12 @@ export class Transport {
     return this.retry(timeoutMs, (leftMs) => this.unary(method, request, Math.min(leftMs, 10_000)));
   }
 
+  /** Makes a call that is repeated only while it has certainly had no effect. */
+  once<Request, Reply>(method: Method<Request, Reply>, request: Request, timeoutMs = this.openTimeoutMs): Promise<Reply> {
+    const mayRepeat = (error: GemingaError): boolean => error.retry === "safe" && isTransient(error);
+    return this.retry(timeoutMs, (leftMs) => this.unary(method, request, leftMs), mayRepeat);
+  }
+
   close(): void {
     this.#closing.abort();
     for (const connection of this.#connections) connection.close();
@@ -186,6 +219,7 @@ export class Transport {
       }
       return await call(connection, metadata);
     } catch (error) {
+      if (error instanceof ClosedError) throw error;
       const isAnswer = error instanceof RefusedError;
       if (
         !isAnswer ||

@@ -1,19 +1,24 @@
 import { context, ROOT_CONTEXT } from "@opentelemetry/api";
-import { integer, unexpected } from "./arguments.js";
-import { JOBS_MAX } from "./consumer.js";
+import { callable, integer } from "./arguments.js";
 import { describe, IndeterminateError } from "./errors.js";
-import { Received } from "./received.js";
+import type { OpenWork } from "./gen/geminga/v1/workers.js";
+import type { Received } from "./received.js";
 import { now, until } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { HandlerSlot } from "./work/handlers.js";
+import { receivedOf } from "./work/held.js";
 import { type Job, nameOf } from "./work/jobs.js";
-import { type ConsumerOptions, openFrame } from "./work/options.js";
+import type { ConsumerOptions } from "./work/options.js";
 import { Session, type Taker } from "./work/session.js";
 import { ACCEPT, ACCEPT_UNAWAITED, failedAttempt, type Verb } from "./work/settles.js";
+
+/** The most messages of a batch, and the most handlers of a worker. */
+export const JOBS_MAX = 10_000;
 
 /** Returning accepts the messages that it has not settled itself. Throwing releases them, with a backoff. */
 export type Handler<Input> = (input: Input) => unknown;
 
+/** The options of a worker. */
 export interface WorkerOptions extends ConsumerOptions {
   /** The most handlers that run at once. Default: 1. */
   concurrency?: number;
@@ -21,14 +26,46 @@ export interface WorkerOptions extends ConsumerOptions {
   stopTimeoutMs?: number;
 }
 
+/** The options of a worker for batches. */
 export interface BatchWorkerOptions extends Omit<WorkerOptions, "concurrency"> {
   /** The most messages of a batch. */
   max: number;
-  /** The wait for a batch to fill, from its first message. At most half of `processingMsMax` or of a remaining TTL is used. */
+  /** The wait for a batch to fill, from its first message. At most half of `processingTimeMaxMs` or of a remaining TTL is used. */
   waitMs: number;
 }
 
-type Target = [transport: Transport, topic: string, subscription: string];
+/**
+ * The checked arguments of a worker.
+ * @internal
+ */
+export interface Plan {
+  handler: Handler<Received[]>;
+  size: Pick<Taker, "max" | "waitMs">;
+  count: number;
+  stopTimeoutMs: number;
+}
+
+/** @internal */
+export function poolPlan(handler: Handler<Received>, concurrency: number, stopTimeoutMs = 30_000): Plan {
+  callable("the handler", handler);
+  return {
+    handler: ([message]) => message && context.with(message.context, handler, undefined, message),
+    size: { max: 1 },
+    count: integer("concurrency", concurrency, 1, JOBS_MAX),
+    stopTimeoutMs: integer("stopTimeoutMs", stopTimeoutMs, 0),
+  };
+}
+
+/** @internal */
+export function batchPlan(handler: Handler<Received[]>, max: number, waitMs: number, stopTimeoutMs = 30_000): Plan {
+  callable("the handler", handler);
+  return {
+    handler: (messages) => context.with(ROOT_CONTEXT, handler, undefined, messages),
+    size: { max: integer("max", max, 1, JOBS_MAX), waitMs: integer("waitMs", waitMs, 0) },
+    count: 1,
+    stopTimeoutMs: integer("stopTimeoutMs", stopTimeoutMs, 0),
+  };
+}
 
 /** Calls a handler for the messages of a subscription, concurrently as far as their order allows. */
 export class Worker {
@@ -40,12 +77,7 @@ export class Worker {
   readonly #session: Session;
   readonly #handler: Handler<Received[]>;
 
-  private constructor(
-    session: Session,
-    handler: Handler<Received[]>,
-    size: Pick<Taker, "max" | "waitMs">,
-    stopTimeoutMs: number,
-  ) {
+  private constructor(session: Session, { handler, size, stopTimeoutMs }: Plan) {
     this.#session = session;
     this.#handler = handler;
     this.closed = this.#supervise(stopTimeoutMs).finally(this.ended.resolve);
@@ -56,35 +88,10 @@ export class Worker {
   }
 
   /** @internal */
-  static async pool(target: Target, handler: Handler<Received>, { concurrency = 1, ...options }: WorkerOptions): Promise<Worker> {
-    if (typeof handler !== "function") throw unexpected("the handler", handler, "a function");
-    const traced = ([message]: Received[]): unknown => message && context.with(message.context, handler, undefined, message);
-    return Worker.#open(target, traced, { max: 1, count: integer("concurrency", concurrency, 1, JOBS_MAX) }, options);
-  }
-
-  /** @internal */
-  static async batches(target: Target, handler: Handler<Received[]>, given: BatchWorkerOptions): Promise<Worker> {
-    if (typeof handler !== "function") throw unexpected("the handler", handler, "a function");
-    const { max, waitMs, ...options } = { ...given };
-    const size = { max: integer("max", max, 1, JOBS_MAX), waitMs: integer("waitMs", waitMs, 0), count: 1 };
-    return Worker.#open(target, (messages) => context.with(ROOT_CONTEXT, handler, undefined, messages), size, options);
-  }
-
-  static async #open(
-    [transport, topic, subscription]: Target,
-    handler: Handler<Received[]>,
-    { count, ...size }: { max: number; waitMs?: number; count: number },
-    { stopTimeoutMs = 30_000, ...options }: WorkerOptions,
-  ): Promise<Worker> {
-    integer("stopTimeoutMs", stopTimeoutMs, 0);
-    const session = new Session(
-      transport,
-      openFrame(topic, subscription, options),
-      size.waitMs === undefined ? "pool" : "batches",
-      { count, stopTimeoutMs },
-    );
+  static async open(transport: Transport, frame: OpenWork, plan: Plan): Promise<Worker> {
+    const session = new Session(transport, frame, plan.size.waitMs === undefined ? "pool" : "batches", plan);
     await session.open();
-    return new Worker(session, handler, size, stopTimeoutMs);
+    return new Worker(session, plan);
   }
 
   /** Shuts down gracefully: no handler starts, and the running ones finish and settle. So a handler must not await this. */
@@ -94,6 +101,7 @@ export class Worker {
     return this.closed;
   }
 
+  /** Closes it. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
@@ -115,10 +123,13 @@ export class Worker {
     const session = this.#session;
     // The broker waits for the settle of a suspect.
     let verb: Verb = jobs.some(({ delivery }) => delivery.lot || delivery.isolationMs) ? ACCEPT : ACCEPT_UNAWAITED;
-    session.handlers.onStart(slot, jobs, now());
+    const began = now();
+    session.handlers.onStart(slot, jobs, began);
     try {
-      await this.#handler(jobs.map((job) => new Received(session, job)));
+      await this.#handler(jobs.map((job) => receivedOf(session, job)));
+      session.metrics.process?.time(began);
     } catch (error) {
+      session.metrics.process?.time(began, error instanceof Error ? error : "_OTHER");
       const text = (error instanceof Error && error.stack) || describe(error);
       if (slot.state === "running") session.warn(`the handler failed at ${nameOf(jobs)}: ${text}`);
       verb = failedAttempt(describe(error));

@@ -5,25 +5,12 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { Server, ServerCredentials } from "@grpc/grpc-js";
 import { AdminService } from "../src/gen/geminga/admin/v1/admin.js";
-import { Client, type ConsumerOptions, type NewSubscription, type Producer, type Received } from "../src/index.js";
-import { useServer } from "./server.js";
+import { Client, type ConsumerOptions, type NewSubscription, type Received } from "../src/index.js";
+import { useServer, withTopicOf } from "./server.js";
 
 const server = useServer();
 const create: NewSubscription = { start: "earliest", type: "shared" };
-let topics = 0;
-
-function withTopic(
-  name: string,
-  body: (it: { client: Client; producer: Producer; topic: string; log: string[] }) => Promise<void>,
-): void {
-  test(name, { timeout: 120_000 }, async (t) => {
-    const log: string[] = [];
-    const client = new Client(server.url, { logger: { warn: (line) => log.push(line) } });
-    t.after(() => client.close());
-    const producer = await client.producer(`t${topics++}`, { memoryBytes: 100_000 });
-    await body({ client, producer, topic: producer.topic, log });
-  });
-}
+const withTopic = withTopicOf(server);
 
 withTopic("polling with short timeouts gets every message once", async ({ client, producer, topic }) => {
   const [consumer, offsets] = [await client.consumer(topic, "s", { create: { start: "earliest" } }), [] as number[]];

@@ -1,40 +1,35 @@
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { after, before } from "node:test";
+import { after, before, test } from "node:test";
+import { Client, type Producer } from "../src/index.js";
+import { standalone, type TestServer } from "../src/testing/index.js";
 
-/** Runs a standalone for the tests of a file. They may use its directory. */
-export function useServer(): { url: string; directory: string } {
-  const server = { url: "", directory: mkdtempSync(join(tmpdir(), "geminga-")) };
-  const protocols = ["kafka", "pulsar", "amqp", "rocketmq"];
-  const off = protocols.flatMap((protocol) => [`--${protocol}-listen`, "off"]);
-  const flags = [
-    ...off,
-    "--listen",
-    "127.0.0.1:0",
-    "--health-listen",
-    "127.0.0.1:0",
-    "--data-dir",
-    join(server.directory, "data"),
-  ];
-  const child = spawn(process.env.GEMINGA_EXECUTABLE ?? "", ["standalone", ...flags], {
-    env: {},
-    stdio: ["ignore", "pipe", "ignore"],
-  });
-  const exit = once(child, "exit");
-  process.on("exit", () => child.kill("SIGKILL"));
+/** A client of its own with its log, and a new topic. */
+export interface Fixture {
+  client: Client;
+  producer: Producer;
+  topic: string;
+  log: string[];
+}
+
+/** Runs a standalone for the tests of a file. */
+export function useServer(): { url: string } {
+  const shared = { url: "" };
+  let server: TestServer | undefined;
   before(async () => {
-    const [line] = await Promise.race([once(child.stdout, "data"), exit]);
-    const address = /127\.0\.0\.1:\d+/.exec(`${line}`);
-    if (!address) throw new Error(`the server did not start: ${line}`);
-    server.url = `http://${address}`;
+    server = await standalone();
+    shared.url = server.address;
   });
-  after(async () => {
-    child.kill("SIGKILL");
-    await exit;
-    rmSync(server.directory, { recursive: true });
-  });
-  return server;
+  after(() => server?.close());
+  return shared;
+}
+
+export function withTopicOf(server: { url: string }): (name: string, body: (it: Fixture) => Promise<void>) => void {
+  let topics = 0;
+  return (name, body) =>
+    void test(name, { timeout: 120_000 }, async (t) => {
+      const log: string[] = [];
+      const client = new Client(server.url, { logger: { warn: (line) => log.push(line) } });
+      t.after(() => client.close());
+      const producer = await client.producer(`t${topics++}`, { memoryBytes: 100_000 });
+      await body({ client, producer, topic: producer.topic, log });
+    });
 }

@@ -150,7 +150,7 @@ export class Handlers {
       job.overdue = reason;
       this.owner.settle(job, release);
     }
-    this.owner.warn(`${reason} at ${nameOf(slot.jobs)}, so its signal is aborted: raise processingMsMax if it needs longer`);
+    this.owner.warn(`${reason} at ${nameOf(slot.jobs)}, so its signal is aborted: raise processingTimeMaxMs if it needs longer`);
     for (const job of slot.jobs) job.abortTransaction?.(reason);
     for (const job of slot.jobs) job.revocation?.abort(new NotHeldError());
   }

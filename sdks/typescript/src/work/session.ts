@@ -1,5 +1,6 @@
 import { ClosedError, type GemingaError } from "../errors.js";
 import type { OpenWork } from "../gen/geminga/v1/workers.js";
+import { type Operation, operation } from "../metrics.js";
 import { now } from "../time.js";
 import type { Transport } from "../transport.js";
 import { Handlers, type PoolLimits, SWEEP_MS } from "./handlers.js";
@@ -31,6 +32,7 @@ export class Session {
   readonly stream: WorkStream;
   readonly handlers: Handlers;
   readonly warnings: SettingWarnings;
+  readonly metrics: Record<"receive" | "process" | "settle", Operation | undefined>;
   /** Set once no job starts any more. */
   stopped: GemingaError | undefined;
   readonly #takers: Taker[] = [];
@@ -45,6 +47,8 @@ export class Session {
   /** Finite while a report is scheduled. */
   #yieldAt = Infinity;
   #isDispatching = false;
+  /** The jobs that takers have got since the last report. */
+  #delivered = 0;
   #lastFailure: GemingaError | undefined;
 
   constructor(
@@ -59,6 +63,8 @@ export class Session {
     this.settles = new Settles(this.jobs, frame.serial);
     this.handlers = new Handlers(this, Number(frame.processingMsMax), pool);
     this.warnings = new SettingWarnings(frame, pool.count, (text) => this.warn(text));
+    const measured = (name: keyof Session["metrics"]): Operation | undefined => operation(name, frame.topic, frame.subscription);
+    this.metrics = { receive: measured("receive"), process: measured("process"), settle: measured("settle") };
     this.stream = new WorkStream(transport, frame, this);
   }
 
@@ -128,6 +134,8 @@ export class Session {
     setImmediate(() => {
       this.#yieldAt = Infinity;
       if (this.stopped) this.jobs.returnOverdue(Infinity);
+      this.metrics.receive?.count(this.#delivered);
+      this.#delivered = 0;
       this.stream.report();
       this.dispatch();
     });
@@ -196,6 +204,7 @@ export class Session {
     const jobs = this.#stillValid(this.#batch);
     [this.#batch, this.#batchEndsAt] = [[], Infinity];
     this.reportSoon();
+    this.#delivered += jobs.length;
     if (jobs.length > 0) this.#takers.shift()?.deliver(jobs);
   }
 
@@ -214,8 +223,9 @@ export class Session {
       const refusal = await new Promise((resolve) => this.settle(job, { name: "started", fields: { isolated } }, resolve));
       if (!this.#reserved.delete(taker)) return;
       if (refusal) this.settle(job, GIVE_BACK);
-      if (this.#stillValid([job]).length > 0) taker.deliver([job]);
-      else this.take(taker);
+      if (this.#stillValid([job]).length === 0) return this.take(taker);
+      this.#delivered++;
+      taker.deliver([job]);
     });
   }
 }

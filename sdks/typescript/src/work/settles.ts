@@ -10,7 +10,7 @@ const RETRY_MS = 100;
 
 /** A settle without its jobs. Consecutive settles with the same object are merged. */
 export interface Verb {
-  name: "accept" | "release" | "reject" | "extend" | "started";
+  name: "accept" | "acceptUpTo" | "release" | "reject" | "extend" | "started";
   unawaited?: boolean;
   txn?: string;
   fields?: { counts?: boolean; backsOff?: boolean; reason?: string; delayMs?: bigint; leaseMs?: bigint; isolated?: boolean };
@@ -63,6 +63,10 @@ export class Settles {
       job.stage = "settling";
       if (verb.name === "release" || (this.isSerial && (verb.name === "reject" || verb.txn))) this.jobs.fail(job);
       else this.jobs.succeed(job);
+    }
+    if (verb.name === "acceptUpTo") {
+      this.#addUpTo(job, verb, onOutcome);
+      return;
     }
     if (verb !== this.#lastVerb) this.#growing.clear();
     this.#lastVerb = verb;
@@ -124,14 +128,42 @@ export class Settles {
     for (const token of this.#unanswered.keys()) this.#conclude(token, error);
   }
 
+  /** One settle ends the job, and the earlier ones of its segment that the application has. */
+  #addUpTo(last: Job, verb: Verb, onOutcome: OnOutcome | undefined): void {
+    const group: Group = { verb, parts: [{ job: last, onOutcome }], dueAt: 0, isInDoubt: false };
+    for (const job of this.jobs.held.values()) {
+      if (job.stage !== "started" || job.segment !== last.segment || job.offset > last.offset) continue;
+      job.stage = "settling";
+      this.jobs.succeed(job);
+      group.parts.push({ job, onOutcome: undefined });
+    }
+    this.#lastVerb = verb;
+    this.#unanswered.set(++this.#token, group);
+    this.#unsent.set(this.#token, group);
+  }
+
   /** Leaves revoked jobs out, since their messages may have come again with the same handle. */
   #encode(token: number, group: Group): SegmentSettle | undefined {
     this.#unsent.delete(token);
+    if (group.verb.name === "acceptUpTo" && group.parts[0]?.job.stage === "revoked") {
+      // Its handle is gone. The earlier jobs that are still held have handles of their own.
+      for (const { job } of group.parts.splice(1)) {
+        if (job.stage !== "settling") continue;
+        job.stage = "started";
+        this.add(job, ACCEPT);
+      }
+    }
     for (const { job, onOutcome } of group.parts) if (job.stage === "revoked") onOutcome?.(failure(group, new NotHeldError()));
     group.parts = group.parts.filter(({ job }) => job.stage !== "revoked");
     const [first, { name, fields, unawaited, txn }] = [group.parts[0]?.job, group.verb];
     if (!first) return void this.#unanswered.delete(token);
-    const verb = { ...fields, handle: first.delivery.handle, ranges: rangesOf(group.parts.map(({ job }) => job.offset)) };
+    this.#growing.clear(); // no job may join a settle that is sent
+    const ranges = rangesOf(group.parts.map(({ job }) => job.offset));
+    const verb = {
+      ...fields,
+      handle: first.delivery.handle,
+      ...(name === "acceptUpTo" ? { offset: BigInt(first.offset) } : { ranges }),
+    };
     return { segment: first.segment, settle: Settle.create({ token: BigInt(token), unawaited, txn, [name]: verb }) };
   }
 

@@ -8,6 +8,7 @@ import {
   withLastRefusal,
 } from "../errors.js";
 import { type OpenWork, WorkersService, type WorkFrame, type WorkReply } from "../gen/geminga/v1/workers.js";
+import type { Operation } from "../metrics.js";
 import { backOff, now, within } from "../time.js";
 import type { Transport } from "../transport.js";
 import type { Handlers } from "./handlers.js";
@@ -24,6 +25,7 @@ interface Owner {
   readonly settles: Settles;
   readonly handlers: Handlers;
   readonly warnings: SettingWarnings;
+  readonly metrics: { receive: Operation | undefined };
   demand(): Demand;
   /** The jobs or settles have changed. */
   dispatch(): void;
@@ -94,6 +96,7 @@ export class WorkStream {
       if (hasLeft) return this.#end();
       if (error && !(this.#hasOpened ? error.retry !== "never" || error.details.feature_level : mayOpen(error)))
         return this.#end(error);
+      if (error) this.owner.metrics.receive?.onRetry(error);
       if (this.#failures === 6 && this.#hasOpened) this.owner.warn(`reconnecting: ${error?.message ?? "the stream has ended"}`);
       if (this.#failures++ > 0) await backOff(this.#failures, 0, this.#ending.signal);
     }

@@ -6,8 +6,11 @@ import { Outbox } from "../../src/outbox.js";
 import { randomBelow } from "./random.js";
 
 /** Message `n` has the value `n`, and the deadline `n + 1`. */
-function filled(count: number, { txn = "", bytes = 1, key = "k" } = {}): [Outbox, string[]] {
-  const [outbox, outcomes] = [new Outbox({ topic: "t", producerName: "p", layoutEpoch: 1n, txn }), Array(count).fill("")];
+function filled(count: number, { txn = "", bytes = 1, key = "k" } = {}, nextSequence?: bigint): [Outbox, string[]] {
+  const [outbox, outcomes] = [
+    new Outbox({ topic: "t", producerName: "p", layoutEpoch: 1n, txn }, nextSequence),
+    Array(count).fill(""),
+  ];
   for (let n = 0; n < count; n++) {
     const message = Message.create({ key: key ? Buffer.from(key) : undefined, value: Buffer.from(`${n}`) });
     const note = (outcome: string): void => {
@@ -113,4 +116,32 @@ test("only calls without keys change their name", () => {
     outbox.onResponse(response({}));
     equal(outbox.next(0)?.producerName === first, key !== "");
   }
+});
+
+test("a named producer keeps its name, and after a conflict fails all that it has", () => {
+  for (const [isInDoubt, ofCall] of [
+    [false, "PRODUCER_FENCED"],
+    [true, "IndeterminateError"],
+  ] as const) {
+    const [outbox, outcomes] = filled(3, { bytes: 1 << 20, key: "" }, 2n ** 61n);
+    const call = outbox.next(0);
+    deepEqual([call?.producerName, call?.firstSequence], ["p", 2n ** 61n]);
+    if (isInDoubt) outbox.onError(new IndeterminateError("lost"));
+    outbox.onResponse(response({}, { reason: "SEQUENCE_CONFLICT" }));
+    deepEqual([outcomes, outbox.bytes, outbox.oldest], [["stored", ofCall, "PRODUCER_FENCED"], 0, undefined]);
+  }
+});
+
+test("a withheld message fails alone, unless its call may be stored", () => {
+  const errorOf = ({ value }: Message): GemingaError | undefined =>
+    `${value}` === "1" ? new RefusedError("SCHEMA_NOT_FOUND", "") : undefined;
+  const [outbox, outcomes] = filled(3);
+  outbox.next(0);
+  ok(outbox.withhold(errorOf));
+  deepEqual([valuesOf(outbox), outcomes, outbox.withhold(errorOf)], ["0,2", ["", "SCHEMA_NOT_FOUND", ""], false]);
+  const [unsure, unknown] = filled(2);
+  unsure.next(0);
+  unsure.onError(new IndeterminateError("lost"));
+  ok(unsure.withhold(errorOf));
+  deepEqual(unknown, ["IndeterminateError", "IndeterminateError"]);
 });

@@ -1,0 +1,64 @@
+// Decodes a message's value, and keeps its own faults apart from the registry's.
+import { DamagedError, DecodeError, typed } from "../errors.js";
+import type { Content } from "../message.js";
+import type { Payload, Schemas } from "../schemas/registry.js";
+import type { RegisteredSchema } from "../schemas/schema.js";
+import type { Decoder, Serde, Written } from "./serde.js";
+
+/** The cache starts anew when it has this many decoders. */
+const CACHED_MAX = 1000;
+
+export class Decoding<Value> {
+  /** By the id of a writer's schema and its message indexes. The empty key is for values that name no schema. */
+  readonly #decoders = new Map<string, Decoder<Value>>();
+
+  constructor(
+    private readonly registry: Schemas,
+    private readonly serde: Serde<Value, never>,
+  ) {}
+
+  async decode(message: Content): Promise<Value> {
+    const payload = await this.registry.valueIn(message).catch(blame);
+    if (message.value === null) {
+      if (this.serde.tombstone) return this.serde.tombstone();
+      throw new DecodeError("it is null (a tombstone)");
+    }
+    const key = payload ? `${payload.schema.id}/${payload.messageIndexes}` : "";
+    let decoder = this.#decoders.get(key);
+    const written = payload && !decoder ? await this.#writtenOf(payload).catch(blame) : undefined;
+    try {
+      if (!decoder) {
+        decoder = this.serde.decoder(written);
+        if (this.#decoders.size >= CACHED_MAX) this.#decoders.clear();
+        this.#decoders.set(key, decoder);
+      }
+      return await decoder(payload?.data ?? message.value);
+    } catch (error) {
+      throw new DecodeError(error);
+    }
+  }
+
+  async #writtenOf({ schema, messageIndexes }: Payload): Promise<Written> {
+    const references = new Map<number, RegisteredSchema>();
+    if (this.serde.needsReferences) await this.#addReferences(schema, references);
+    const descriptor = schema.typeName === "PROTOBUF" ? await this.registry.descriptorOf(schema.id) : undefined;
+    return { schema, references: [...references.values()], messageIndexes, descriptor };
+  }
+
+  /** Adds each once, and after its own references. A registered schema refers only to earlier ones. */
+  async #addReferences(schema: RegisteredSchema, found: Map<number, RegisteredSchema>): Promise<void> {
+    for (const { subject, version } of schema.references) {
+      const { registered } = await this.registry.version(subject, version || undefined);
+      if (found.has(registered.id)) continue;
+      await this.#addReferences(registered, found);
+      found.set(registered.id, registered);
+    }
+  }
+}
+
+/** A schema that does not exist is the value's fault. Any other error of the registry is not. */
+function blame(thrown: unknown): never {
+  const error = typed(thrown);
+  const isOfValue = error instanceof DamagedError || error.reason === "SCHEMA_NOT_FOUND" || error.reason === "SUBJECT_NOT_FOUND";
+  throw isOfValue ? new DecodeError(error) : error;
+}
