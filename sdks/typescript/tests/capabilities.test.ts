@@ -146,7 +146,14 @@ withTopic("run ends with the error of its subscription, or quietly with its clie
 withTopic("subscriptions are described, changed field by field, listed and deleted", async ({ client: { admin }, topic }) => {
   await admin.createSubscription(topic, "s", { type: "key-shared", attemptsMax: 3, ttlMs: 0, filter: "a = 1" });
   const { settings } = await admin.updateSubscription(topic, "s", { ttlMs: null, backoffMs: 50 });
-  deepEqual(settings, { type: "key_shared", attemptsMax: 3, backoffMs: 50, backoffMsMax: 600_000, leaseMs: 300_000, filter: "a = 1" });
+  deepEqual(settings, {
+    type: "key_shared",
+    attemptsMax: 3,
+    backoffMs: 50,
+    backoffMsMax: 600_000,
+    leaseMs: 300_000,
+    filter: "a = 1",
+  });
   deepEqual(await admin.listSubscriptions(topic), [await admin.describeSubscription(topic, "s")]);
   await rejects(admin.updateSubscription(topic, "s", { ttl: 1 } as object), invalid);
   await admin.deleteSubscription(topic, "s");

@@ -33,11 +33,8 @@ test("the packed package runs the examples of the manual, from ES modules and Co
   // The optional libraries are not installed, and only the calls that need them miss them.
   const bare = `
     for (const name of ["json", "protobuf", "testing"]) require("geminga/" + name);
-    new (require("geminga").Client)("http://127.0.0.1:8650").producer("t", { compression: "lz4" }).catch(console.log);`;
-  match(
-    await run("node", write("bare.cjs", bare)),
-    /RefusedError: INVALID_REQUEST: lz4 needs a package: run npm install lz4-napi/,
-  );
+    new (require("geminga").Client)("http://127.0.0.1:8650").producer("t", { compression: "lz4" }).catch((e) => console.log(e.message));`;
+  match(await run("node", write("bare.cjs", bare)), /INVALID_REQUEST: lz4 needs a package: run npm install lz4-napi/);
   deepEqual(
     readdirSync(join(directory, "node_modules")).filter((name) => /avsc|lz4|testcontainers|zod/.test(name)),
     [],

@@ -1,5 +1,5 @@
 // Writes an invoice for each order, exactly once.
-import type { Client, Received, TypedProducer } from "geminga";
+import type { Client, Received, Transaction, TypedProducer } from "geminga";
 import { json } from "geminga/json";
 import { z } from "zod";
 
@@ -21,9 +21,11 @@ export async function serve(client: Client, signal: AbortSignal): Promise<void> 
 export function biller(client: Client, invoices: TypedProducer<Invoice>): (order: Order, message: Received) => Promise<void> {
   return async (order, message) => {
     if (order.total < 0) return message.reject("the total is negative");
-    await client.transaction((transaction) => {
+    const bill = (transaction: Transaction): Promise<unknown> => {
       transaction.accept(message);
       return transaction.send(invoices, { order: order.id, amount: order.total }, { key: order.customer });
-    });
+    };
+    // If the service and the server die together, the customer's next orders wait for this timeout.
+    await client.transaction(bill, { timeoutMs: 10_000 });
   };
 }

@@ -57,7 +57,7 @@ test("an overdue handler's message is released, reported, and started again only
   const slot = it.arrive(7) as HandlerSlot;
   it.pass(1000);
   deepEqual(it.settles, ["7: the handler did not finish within 1 s"]);
-  match(it.log.join(), /segment 0, offset 7.*processingMsMax/);
+  match(it.log.join(), /segment 0, offset 7.*processingTimeMaxMs/);
   equal(it.arrive(7), undefined);
   it.handlers.onEnd(slot);
   equal(it.handlers.overdue, 1);
