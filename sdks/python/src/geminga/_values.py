@@ -131,7 +131,7 @@ class Values[T]:
             type_name=schema.type_name,
             text=schema.schema.text,
             references=list(references.values()),
-            file=await self._registry._descriptor(schema.id) if schema.type_name == "PROTOBUF" else None,
+            file=await self._registry._descriptor(schema.id) if payload.message_indexes else None,
             message_indexes=payload.message_indexes,
         )
 

@@ -33,7 +33,7 @@ class Written:
     references: Sequence[str] = ()
     """The texts of the schemas that it refers to, each after its own references, if `Serde.needs_references`."""
     file: FileDescriptorProto | None = None
-    """For Protobuf the parsed text."""
+    """For `PROTOBUF` and `PULSAR_PROTOBUF_NATIVE` the parsed text."""
     message_indexes: Sequence[int] = ()
     """For Protobuf the message type."""
 

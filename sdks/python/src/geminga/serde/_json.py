@@ -22,6 +22,6 @@ class Json[T](Serde[T]):
 
     def decoder(self, written: Written | None) -> Decoder[T]:
         # Pulsar's JSON and string types are JSON too.
-        if written is not None and written.type_name in ("AVRO", "PROTOBUF"):
+        if written is not None and (written.type_name == "AVRO" or written.file is not None):
             raise ValueError(f"it is {written.type_name}, not JSON")
         return self._model.from_json
