@@ -1,4 +1,4 @@
-// A producer's decisions, without I/O. docs/clients/messages.md has the rules.
+// A producer's decisions, without I/O. docs/clients/grpc.md has the rules.
 import { type GemingaError, IndeterminateError, NotSentError, RefusedError, withLastRefusal } from "./errors.js";
 import type { Message, SendRequest, SendResponse, Sent } from "./gen/geminga/v1/messages.js";
 import { numberOf } from "./message.js";

@@ -15,7 +15,7 @@ import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
-/** Decides a producer's calls, one at a time, as docs/clients/messages.md describes. It has no I/O, clock or lock. */
+/** Decides a producer's calls, one at a time, as docs/clients/grpc.md describes. It has no I/O, clock or lock. */
 final class SendQueue {
     private static final int CALL_MESSAGES_MAX = 1_000;
     private static final int CALL_BYTES_MAX = 2 << 20;
