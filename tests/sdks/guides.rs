@@ -15,7 +15,7 @@ const SOURCES: [&str; 4] = [
     include_str!("rust/worker.rs"),
 ];
 /// The pages with examples beside those in `docs/guides`. `scripts/sdks/rust` runs the SDK's own page.
-const CLIENT_PAGES: [&str; 3] = ["queues.md", "requests.md", "schemas.md"];
+const CLIENT_PAGES: [&str; 3] = ["queues.md", "requests.md", "transactional-messages.md"];
 
 fn unindented(code: &str) -> String {
     code.lines().map(str::trim_start).collect::<Vec<_>>().join("\n")
@@ -46,5 +46,9 @@ pub(crate) async fn the_examples_of_the_guides_run() -> Result<(), Error> {
     timeout(TIMEOUT, Box::pin(fail_twice(&client))).await.expect("in time")?;
     timeout(TIMEOUT, Box::pin(archive_rows(&client))).await.expect("in time")?;
     timeout(TIMEOUT, Box::pin(request_price(&client))).await.expect("in time")?;
-    timeout(TIMEOUT, Box::pin(frame_payment(&client))).await.expect("in time")
+    timeout(TIMEOUT, Box::pin(bill_typed_order(client.clone()))).await.expect("in time")?;
+    timeout(TIMEOUT, Box::pin(read_history(&client))).await.expect("in time")?;
+    timeout(TIMEOUT, Box::pin(refund(&client))).await.expect("in time")?;
+    let executable = env!("CARGO_BIN_EXE_geminga");
+    timeout(TIMEOUT, Box::pin(test_an_application(executable))).await.expect("in time")
 }

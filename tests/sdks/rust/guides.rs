@@ -1,10 +1,18 @@
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::StreamExt;
 use geminga_client::{
-    CancellationToken, Client, Error, Message, Received, RetryPolicy, Start, SubscriptionSettings,
-    SubscriptionType, namespace_name, schemas,
+    CancellationToken, Client, Decision, Error, HalfMessage, Message, Position, Received, Record,
+    RetryPolicy, Start, SubscriptionSettings, SubscriptionType,
+    testing::{self, Outcome},
+    topic_name,
 };
+use geminga_typed::{Typed, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 async fn publish(client: &Client) -> Result<(), Error> {
     let producer = client.producer("events").build().await?;
@@ -62,14 +70,63 @@ async fn request_price(client: &Client) -> Result<(), Error> {
     consumer.close().await
 }
 
-async fn frame_payment(client: &Client) -> Result<(), Error> {
-    let registry = client.schemas(&namespace_name("public/default")?);
-    let writer = registry.writer("payments-value", schemas::json(r#"{"type":"object"}"#)).await?;
-    let producer = client.producer("payments").build().await?;
-    producer.send(Message::new(writer.frame(r#"{"total":7}"#))).await?.await?;
-    let mut consumer = client.consumer("payments", "audit").start(Start::Earliest).build().await?;
-    let payment = consumer.next().await.ok_or(Error::Closed)??;
-    let payload = registry.value_of(payment.record()).await?.expect("it has a schema");
-    assert_eq!(payload.bytes, r#"{"total":7}"#);
-    consumer.close().await
+async fn bill_typed_order(client: Client) -> Result<(), Error> {
+    #[derive(Serialize, Deserialize, JsonSchema)]
+    struct Order {
+        id: i64,
+        customer: String,
+    }
+    let orders = Typed::new(&client, "typed-orders", json::<Order>())?;
+    let producer = orders.producer().await?;
+    let order = Order { id: 17, customer: "Ada".into() };
+    producer.send_with(&order, Record::null().with_key("customer-7")).await?.await?;
+
+    let builder = client.consumer("typed-orders", "billing").start(Start::Earliest);
+    let stop = CancellationToken::new();
+    let done = stop.clone();
+    let bill = orders.handler(move |order: Order, _: Received| {
+        assert_eq!(order.customer, "Ada");
+        done.cancel();
+        async { Ok::<(), Error>(()) }
+    });
+    builder.build().await?.run(16, stop, bill).await?;
+    Ok(())
+}
+
+async fn read_history(client: &Client) -> Result<(), Error> {
+    let producer = client.producer("history").build().await?;
+    for event in ["opened", "paid"] {
+        producer.send(Message::new(event)).await?.await?;
+    }
+    let mut reader = client.reader("history").from(Position::Offset(1)).build().await?;
+    let event = reader.next().await.ok_or(Error::Closed)??;
+    assert_eq!(event.value, "paid");
+    Ok(())
+}
+
+async fn refund(client: &Client) -> Result<(), Error> {
+    let committed = Arc::new(OnceLock::<String>::new()); // stands for a table in your database
+    let table = Arc::clone(&committed);
+    let refunds = client.half_producer("refunds").build(move |message: HalfMessage| {
+        let is_committed = table.get() == Some(&message.id);
+        let decision = if is_committed { Decision::Commit } else { Decision::Unknown };
+        async move { Ok::<Decision, Error>(decision) }
+    })?;
+    let id = refunds.prepare(Message::new("paid")).await?;
+    committed.set(id.clone()).expect("it is the first");
+    refunds.commit(&id).await?;
+    Ok(())
+}
+
+async fn test_an_application(path: &str) -> Result<(), Error> {
+    let handle = |message: Received| async move { message.reject("it is empty").await };
+    let message = testing::received(Message::new(""));
+    handle(message.clone()).await?;
+    let rejected = Outcome::Rejected { reason: "it is empty".into() };
+    assert_eq!(testing::outcome(&message), Some(rejected));
+
+    let builder = testing::standalone().resources("{kind: Topic, metadata: {name: orders}}");
+    let server = builder.executable(path).start().await.expect("it starts"); // path is optional
+    server.client().admin().topic(&topic_name("orders")?).await?;
+    Ok(())
 }
