@@ -183,11 +183,10 @@ public final class Reader implements AutoCloseable {
         long now = Tasks.now();
         if (call != null || now < nextCallAt) return;
         ReadRequest request = template.toBuilder().setPosition(position).setWaitMs(waitMs).build();
-        CompletableFuture<ReadResponse> next = client.connection.once(MessagesGrpc.getReadMethod(), request, waitMs + Errors.attemptMs(failures));
-        call = next;
+        call = client.connection.once(MessagesGrpc.getReadMethod(), request, waitMs + Errors.attemptMs(failures));
         isCallWaiting = waitMs > 0;
-        calls++;
-        next.whenCompleteAsync((response, failure) -> onAnswer(next, now, response, failure), Tasks.POOL);
+        long number = ++calls;
+        call.whenCompleteAsync((response, failure) -> onAnswer(number, now, response, failure), Tasks.POOL);
     }
 
     private void dropCall() {
@@ -196,8 +195,8 @@ public final class Reader implements AutoCloseable {
         isCallWaiting = false;
     }
 
-    private synchronized void onAnswer(CompletableFuture<ReadResponse> from, long startedAt, ReadResponse response, Throwable failure) {
-        if (!from.equals(call)) return;
+    private synchronized void onAnswer(long number, long startedAt, ReadResponse response, Throwable failure) {
+        if (call == null || number != calls) return;
         if (failure == null) {
             if (isCallWaiting && response.getPosition().equals(position) && response.getMessagesCount() == 0) nextCallAt = startedAt + IDLE_MS;
             if (response.getAtEnd()) lastAtEnd = calls;
