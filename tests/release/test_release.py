@@ -119,7 +119,8 @@ class Files(unittest.TestCase):
         suffixes = ["-linux-amd64.tar.gz", "-linux-arm64.tar.gz", "-py3-none-any.whl", "-image.tar", ".cdx.json"]
         suffixes += [".jar", "-sources.jar", ".pom", ".tgz"]
         charts = {f"geminga-{chart}-{VERSION}.tgz" for chart in ("cluster", "operator")}
-        self.assertLessEqual({f"geminga-{VERSION}{suffix}" for suffix in suffixes} | charts, names)
+        starter = {f"geminga-spring-boot-starter-{VERSION}{suffix}" for suffix in (".jar", "-sources.jar", ".pom")}
+        self.assertLessEqual({f"geminga-{VERSION}{suffix}" for suffix in suffixes} | charts | starter, names)
 
     def test_another_path_time_and_umask_give_the_same_bytes(self) -> None:
         expected = (release() / "SHA256SUMS").read_text()
@@ -237,6 +238,8 @@ class Refusals(unittest.TestCase):
             ("charts/geminga-operator/Chart.yaml", "\nversion: "),
             ("sdks/python/pyproject.toml", '\nversion = "'),
             ("sdks/java/pom.xml", "\n  <version>"),
+            ("sdks/spring/pom.xml", "\n  <version>"),
+            ("examples/orders/spring/pom.xml", "<geminga.version>"),
             ("sdks/typescript/package.json", '\n  "version": "'),
             ("CHANGELOG.md", "\n## "),
             ("Containerfile", "FROM rust:"),
