@@ -47,8 +47,8 @@ public final class GemingaTransactionManager extends AbstractPlatformTransaction
         }
     }
 
-    private final Client client;
-    private final GemingaProperties.Transaction options;
+    private final transient Client client;
+    private final transient GemingaProperties.Transaction options;
 
     /** Makes a manager of this client's transactions. */
     public GemingaTransactionManager(Client client, GemingaProperties.Transaction options) {
