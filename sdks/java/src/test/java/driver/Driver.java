@@ -7,8 +7,8 @@ import com.google.common.util.concurrent.MoreExecutors;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import com.google.gson.JsonParser;
+import io.geminga.BatchCompression;
 import io.geminga.Client;
-import io.geminga.Compression;
 import io.geminga.Consumer;
 import io.geminga.GemingaException;
 import io.geminga.GemingaException.Refused;
@@ -16,10 +16,10 @@ import io.geminga.HalfProducer;
 import io.geminga.Handler;
 import io.geminga.Message;
 import io.geminga.Producer;
-import io.geminga.Reader;
 import io.geminga.Received;
 import io.geminga.Schemas;
 import io.geminga.Subscription;
+import io.geminga.TopicReader;
 import io.geminga.Transaction;
 import io.geminga.Worker;
 import io.opentelemetry.api.baggage.propagation.W3CBaggagePropagator;
@@ -157,7 +157,7 @@ public final class Driver {
                 yield request.flag("unobserved") ? null : result.thenApply(Answers::receipt);
             }
             case "cancelled" -> ((Call) object(request, "job")).cancelled;
-            case "receive" -> keep(request, List.of(source instanceof Reader reader ? reader.receive() : ((Consumer) source).receive())).getFirst();
+            case "receive" -> keep(request, List.of(source instanceof TopicReader reader ? reader.receive() : ((Consumer) source).receive())).getFirst();
             case "receive_batch" -> map("messages",
                     keep(request, ((Consumer) source).receiveBatch(request.number("messages_max").orElseThrow(), request.time("wait_ms").orElseThrow())));
             case "pull" -> map("messages", keep(request, pull(request)));
@@ -195,7 +195,7 @@ public final class Driver {
     private Producer producer(Request request) throws InterruptedException {
         var builder = client.producerBuilder(request.required("topic"));
         request.text("name").ifPresent(builder::name);
-        request.constant("compression", Compression.class).ifPresent(builder::compression);
+        request.constant("compression", BatchCompression.class).ifPresent(builder::compression);
         request.time("message_timeout_ms").ifPresent(builder::messageTimeout);
         request.number("memory_bytes").ifPresent(builder::memoryBytes);
         return builder.open();

@@ -4,9 +4,9 @@ import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import io.geminga.Message;
-import io.geminga.Position;
 import io.geminga.Subscription;
 import io.geminga.SubscriptionSettings;
+import io.geminga.TopicPosition;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Base64;
@@ -56,10 +56,10 @@ record Request(JsonObject fields) {
         return Subscription.Type.parse(text("type").orElse("exclusive"));
     }
 
-    Position position(String name) {
-        if (get(name).filter(JsonElement::isJsonObject).isEmpty()) return text(name).orElse("earliest").equals("latest") ? Position.LATEST : Position.EARLIEST;
-        return part(name).get("offset").map(offset -> Position.offset(offset.getAsLong()))
-                .orElseGet(() -> Position.time(Instant.EPOCH.plus(part(name).time("time_ms").orElseThrow())));
+    TopicPosition position(String name) {
+        if (get(name).filter(JsonElement::isJsonObject).isEmpty()) return text(name).orElse("earliest").equals("latest") ? TopicPosition.LATEST : TopicPosition.EARLIEST;
+        return part(name).get("offset").map(offset -> TopicPosition.offset(offset.getAsLong()))
+                .orElseGet(() -> TopicPosition.time(Instant.EPOCH.plus(part(name).time("time_ms").orElseThrow())));
     }
 
     /** It names every setting of a part that the request has, so that an update replaces that part. */

@@ -5,7 +5,7 @@ import static driver.Answers.map;
 
 import com.google.gson.JsonElement;
 import io.geminga.Message;
-import io.geminga.Schema;
+import io.geminga.SchemaSource;
 import io.geminga.Schemas;
 
 /** The operations on the schema registry. */
@@ -33,10 +33,10 @@ final class SchemaOperations {
         return map("key", registry.keyOf(message).map(SchemaOperations::json).orElse(null), "value", registry.valueOf(message).map(SchemaOperations::json).orElse(null));
     }
 
-    private static Schema schema(Request request) {
+    private static SchemaSource schema(Request request) {
         var references = request.list("references").stream().map(JsonElement::getAsJsonArray)
-                .map(one -> new Schema.Reference(one.get(0).getAsString(), one.get(1).getAsString(), one.get(2).getAsInt()));
-        return new Schema(request.constant("type", Schema.Type.class).orElseThrow(), request.required("text"), references.toList());
+                .map(one -> new SchemaSource.Reference(one.get(0).getAsString(), one.get(1).getAsString(), one.get(2).getAsInt()));
+        return new SchemaSource(request.constant("type", SchemaSource.Type.class).orElseThrow(), request.required("text"), references.toList());
     }
 
     private static Object json(Schemas.Version found) {

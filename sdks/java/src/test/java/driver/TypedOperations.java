@@ -9,9 +9,9 @@ import com.google.protobuf.Descriptors.FileDescriptor;
 import com.google.protobuf.DynamicMessage;
 import com.google.protobuf.TextFormat;
 import io.geminga.Client;
-import io.geminga.ProtobufSerde;
-import io.geminga.Serde;
+import io.geminga.ProtobufValueSerde;
 import io.geminga.Subscription;
+import io.geminga.ValueSerde;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -35,16 +35,16 @@ final class TypedOperations {
 
     static Object run(Client client, Request request) throws Exception {
         return switch (request.required("format")) {
-            case "json" -> run(client, request, Serde.json(Order.class), order -> order, order -> order);
-            case "avro" -> run(client, request, Serde.avro(Order.class), order -> order, order -> order);
+            case "json" -> run(client, request, ValueSerde.json(Order.class), order -> order, order -> order);
+            case "avro" -> run(client, request, ValueSerde.avro(Order.class), order -> order, order -> order);
             default -> {
                 Descriptor type = FileDescriptor.buildFrom(TextFormat.parse(PROTO, FileDescriptorProto.class), new FileDescriptor[0]).findMessageTypeByName("Order");
-                yield run(client, request, ProtobufSerde.like(DynamicMessage.getDefaultInstance(type)), order -> dynamic(type, order), TypedOperations::order);
+                yield run(client, request, ProtobufValueSerde.like(DynamicMessage.getDefaultInstance(type)), order -> dynamic(type, order), TypedOperations::order);
             }
         };
     }
 
-    private static <T> Object run(Client client, Request request, Serde<T> serde, Function<Order, T> toValue, Function<T, Order> toOrder) throws Exception {
+    private static <T> Object run(Client client, Request request, ValueSerde<T> serde, Function<Order, T> toValue, Function<T, Order> toOrder) throws Exception {
         if (request.required("op").equals("send_typed")) {
             try (var producer = client.producer(request.required("topic"), serde)) {
                 return Answers.receipt(producer.send(toValue.apply(new Gson().fromJson(request.part("order").fields(), Order.class)), request.message()));

@@ -3,11 +3,11 @@ package shop;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.geminga.Client;
-import io.geminga.Serde;
 import io.geminga.Standalone;
 import io.geminga.Subscription.Start;
 import io.geminga.Subscription.Type;
 import io.geminga.Testing;
+import io.geminga.ValueSerde;
 import io.geminga.spring.GemingaTemplate;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -48,7 +48,7 @@ class BillingTest {
         geminga.send("orders", "ada", new Order(id, "ada", List.of("tea"), 4.5));
 
         try (var mail = client.subscription("invoices", "mail").create(Type.EXCLUSIVE, Start.EARLIEST).consumer()) {
-            assertThat(client.typed("invoices", Serde.json(Invoice.class)).decode(mail.receive())).isEqualTo(new Invoice(id, 4.5));
+            assertThat(client.typed("invoices", ValueSerde.json(Invoice.class)).decode(mail.receive())).isEqualTo(new Invoice(id, 4.5));
             assertThat(client.admin().backlog("invoices", "mail")).isEqualTo(1);
         }
     }

@@ -60,7 +60,7 @@ final class AvroModel extends ReflectData {
         super(loader);
     }
 
-    static <T> Serde<T> serde(Class<T> type) {
+    static <T> ValueSerde<T> serde(Class<T> type) {
         var model = new AvroModel(type.getClassLoader());
         if (SpecificRecord.class.isAssignableFrom(type)) {
             SpecificData.getForClass(type).getConversions().forEach(model::addLogicalTypeConversion);
@@ -71,7 +71,7 @@ final class AvroModel extends ReflectData {
         }
         Schema schema = model.getSchema(type);
         model.addGenerated(schema, new LinkedHashSet<>());
-        return AvroSerde.with(schema, model);
+        return AvroValueSerde.with(schema, model);
     }
 
     @Override

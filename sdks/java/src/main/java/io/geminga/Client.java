@@ -143,8 +143,8 @@ public final class Client implements AutoCloseable {
         return new Producer.Builder(this, Arguments.topic(topic), options).open();
     }
 
-    /** Opens a producer of typed values, as in {@code producer("orders", Serde.json(Order.class))}. */
-    public <T> TypedProducer<T> producer(String topic, Serde<T> serde) throws InterruptedException {
+    /** Opens a producer of typed values, as in {@code producer("orders", ValueSerde.json(Order.class))}. */
+    public <T> TypedProducer<T> producer(String topic, ValueSerde<T> serde) throws InterruptedException {
         return producerBuilder(topic).open(serde);
     }
 
@@ -159,8 +159,8 @@ public final class Client implements AutoCloseable {
     }
 
     /** Returns a builder for a reader, which needs no subscription. */
-    public Reader.Builder reader(String topic) {
-        return new Reader.Builder(this, Arguments.topic(topic));
+    public TopicReader.Builder reader(String topic) {
+        return new TopicReader.Builder(this, Arguments.topic(topic));
     }
 
     /** Returns a builder for calls that fetch a subscription's messages without a stream. */
@@ -169,17 +169,17 @@ public final class Client implements AutoCloseable {
     }
 
     /** Returns stored messages of one segment: at most {@code messagesMax}, which is 1,000 or less. No subscription is affected. */
-    public Peeked peek(String topic, int segment, Position start, int messagesMax) throws InterruptedException {
+    public Peeked peek(String topic, int segment, TopicPosition start, int messagesMax) throws InterruptedException {
         return Peeked.fetch(this, Arguments.topic(topic), Arguments.segment(segment), start, Arguments.within("messagesMax", messagesMax, 1, 1_000));
     }
 
     /** Moves a subscription, and revokes the messages that its consumers hold. Returns each segment's first unsettled offset. */
-    public Map<Integer, Long> seek(String topic, String subscription, Position to) throws InterruptedException {
+    public Map<Integer, Long> seek(String topic, String subscription, TopicPosition to) throws InterruptedException {
         return seek(SeekRequest.newBuilder().setTopic(Arguments.topic(topic)).setSubscription(subscription).setTo(to.wire));
     }
 
-    /** As {@link #seek(String, String, Position)}, on one segment. */
-    public Map<Integer, Long> seek(String topic, String subscription, int segment, Position to) throws InterruptedException {
+    /** As {@link #seek(String, String, TopicPosition)}, on one segment. */
+    public Map<Integer, Long> seek(String topic, String subscription, int segment, TopicPosition to) throws InterruptedException {
         return seek(SeekRequest.newBuilder().setTopic(Arguments.topic(topic)).setSubscription(subscription).setSegment(Arguments.segment(segment)).setTo(to.wire));
     }
 
@@ -189,8 +189,8 @@ public final class Client implements AutoCloseable {
     }
 
     /** Returns the calls for topics, subscriptions and dead letters. */
-    public Admin admin() {
-        return new Admin(this);
+    public GemingaAdmin admin() {
+        return new GemingaAdmin(this);
     }
 
     /** Returns the schema registry of {@code public/default}. */
@@ -204,7 +204,7 @@ public final class Client implements AutoCloseable {
     }
 
     /** Applies a serde to a topic, to decode the messages of a consumer or reader, or to encode one for any call. Keep the result, which has caches. */
-    public <T> Typed<T> typed(String topic, Serde<T> serde) {
+    public <T> Typed<T> typed(String topic, ValueSerde<T> serde) {
         return new Typed<>(this, Arguments.topic(topic), serde);
     }
 
@@ -252,7 +252,7 @@ public final class Client implements AutoCloseable {
         var errors = new ArrayList<GemingaException>();
         closeAll(Worker.class, errors);
         isClosed = true;
-        List.of(Worker.class, Transaction.class, Producer.class, Consumer.class, Reader.class, HalfProducer.class).forEach(kind -> closeAll(kind, errors));
+        List.of(Worker.class, Transaction.class, Producer.class, Consumer.class, TopicReader.class, HalfProducer.class).forEach(kind -> closeAll(kind, errors));
         settles.forEach(Tasks::finish);
         connection.close();
         forRequests.close();

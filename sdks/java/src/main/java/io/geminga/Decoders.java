@@ -22,10 +22,10 @@ final class Decoders<T> {
     private record Key(int id, List<Integer> messageIndexes) {}
 
     private final Schemas registry;
-    private final Serde<T> serde;
-    private final Map<Key, Serde.Decoder<T>> cache = new ConcurrentHashMap<>();
+    private final ValueSerde<T> serde;
+    private final Map<Key, ValueSerde.Decoder<T>> cache = new ConcurrentHashMap<>();
 
-    Decoders(Schemas registry, Serde<T> serde) {
+    Decoders(Schemas registry, ValueSerde<T> serde) {
         this.registry = registry;
         this.serde = serde;
     }
@@ -33,7 +33,7 @@ final class Decoders<T> {
     T decode(Message message, Waiting waiting) throws InterruptedException {
         if (!message.wire.hasValue()) return serde.tombstone().orElseThrow(() -> damaged("it is null (a tombstone)", null));
         Payload payload;
-        Serde.Decoder<T> decoder;
+        ValueSerde.Decoder<T> decoder;
         try {
             payload = registry.valueOf(message, waiting).orElse(null);
             decoder = decoder(payload, waiting);
@@ -45,28 +45,28 @@ final class Decoders<T> {
     }
 
     /** The payload is null if the value names no schema. */
-    private Serde.Decoder<T> decoder(Payload payload, Waiting waiting) throws InterruptedException {
+    private ValueSerde.Decoder<T> decoder(Payload payload, Waiting waiting) throws InterruptedException {
         Key key = payload == null ? new Key(0, List.of()) : new Key(payload.schema().id(), payload.messageIndexes());
-        Serde.Decoder<T> decoder = cache.get(key);
+        ValueSerde.Decoder<T> decoder = cache.get(key);
         if (decoder != null) return decoder;
-        Serde.Written written = payload == null ? null : written(payload, waiting);
+        ValueSerde.Written written = payload == null ? null : written(payload, waiting);
         decoder = inLibrary(() -> serde.decoder(written));
         if (cache.size() >= CACHED_MAX) cache.clear();
         cache.put(key, decoder);
         return decoder;
     }
 
-    private Serde.Written written(Payload payload, Waiting waiting) throws InterruptedException {
+    private ValueSerde.Written written(Payload payload, Waiting waiting) throws InterruptedException {
         Registered schema = payload.schema();
-        var references = new ArrayList<Schema>();
+        var references = new ArrayList<SchemaSource>();
         if (serde.needsReferences()) addReferences(schema.schema(), new HashSet<>(), references, waiting);
         if (schema.typeName().equals("PROTOBUF")) schema = registry.serialized(schema.id(), waiting);
-        return new Serde.Written(schema, List.copyOf(references), payload.messageIndexes());
+        return new ValueSerde.Written(schema, List.copyOf(references), payload.messageIndexes());
     }
 
     /** Adds each once, and after its own references. */
-    private void addReferences(Schema schema, Set<Integer> ids, List<Schema> found, Waiting waiting) throws InterruptedException {
-        for (Schema.Reference reference : schema.references()) {
+    private void addReferences(SchemaSource schema, Set<Integer> ids, List<SchemaSource> found, Waiting waiting) throws InterruptedException {
+        for (SchemaSource.Reference reference : schema.references()) {
             Registered registered = registry.referenced(reference, waiting);
             if (!ids.add(registered.id())) continue;
             addReferences(registered.schema(), ids, found, waiting);

@@ -17,10 +17,10 @@ import java.util.List;
  * @param stableOffset the first offset of the oldest open transaction, else {@code nextOffset}. Nothing from there on is returned
  */
 public record Peeked(List<Stored> messages, List<Long> damaged, long firstOffset, long nextOffset, long stableOffset) {
-    static Peeked fetch(Client client, String topic, int segment, Position start, int messagesMax) throws InterruptedException {
+    static Peeked fetch(Client client, String topic, int segment, TopicPosition start, int messagesMax) throws InterruptedException {
         var request = PeekRequest.newBuilder().setTopic(topic).setSegment(segment).setFrom(start.wire).setMessagesMax(messagesMax);
         // A long run of aborted messages takes several calls.
-        for (long skippedTo = 0; ; request.setFrom(Position.offset(skippedTo).wire)) {
+        for (long skippedTo = 0; ; request.setFrom(TopicPosition.offset(skippedTo).wire)) {
             PeekResponse found = Tasks.await(client.call(SubscriberGrpc.getPeekMethod(), request.build()));
             long resumeAt = found.getResumeOffset();
             if (found.getDeliveriesCount() > 0 || resumeAt <= skippedTo || resumeAt >= found.getStableOffset()) return of(segment, found);

@@ -54,7 +54,7 @@ public final class Producer implements AutoCloseable {
         private final String topic;
         private Options options;
         private String name = "";
-        private Compression compression = Compression.NONE;
+        private BatchCompression compression = BatchCompression.NONE;
 
         Builder(Client client, String topic, Options options) {
             this.client = client;
@@ -73,7 +73,7 @@ public final class Producer implements AutoCloseable {
         }
 
         /** Compresses the batches, on the wire and in storage. */
-        public Builder compression(Compression compression) {
+        public Builder compression(BatchCompression compression) {
             this.compression = Objects.requireNonNull(compression, "compression");
             return this;
         }
@@ -105,7 +105,7 @@ public final class Producer implements AutoCloseable {
             if (name.isEmpty()) request.setProducerName("java-" + UUID.randomUUID());
             else if (opened.getNextSequence() == 0) throw new Refused(Reason.UNEXPECTED_FRAME, "the server answered without the name's next number");
             else request.setFirstSequence(opened.getNextSequence());
-            if (compression != Compression.NONE && !opened.getTakesCompressed()) {
+            if (compression != BatchCompression.NONE && !opened.getTakesCompressed()) {
                 Tasks.LOG.log(WARNING, "sends to " + topic + " are not compressed until the cluster is at feature level 18");
             }
             var memory = new Semaphore(options.memoryBytes(), true);
@@ -116,7 +116,7 @@ public final class Producer implements AutoCloseable {
         }
 
         /** Opens a producer of typed values. */
-        public <T> TypedProducer<T> open(Serde<T> serde) throws InterruptedException {
+        public <T> TypedProducer<T> open(ValueSerde<T> serde) throws InterruptedException {
             Typed<T> typed = client.typed(topic, serde);
             return new TypedProducer<>(typed, open());
         }
@@ -126,7 +126,7 @@ public final class Producer implements AutoCloseable {
     private final SendRequest template;
     private final Options options;
     private final Semaphore memory;
-    private final Compression compression;
+    private final BatchCompression compression;
     private final Metrics.Operation sending;
     private final SendQueue queue;
     private final UnobservedFailures unobserved;
@@ -138,7 +138,7 @@ public final class Producer implements AutoCloseable {
     private volatile boolean takesCompressed;
     private volatile Runnable endObservation = () -> {};
 
-    private Producer(Client client, SendRequest template, Options options, Semaphore memory, Compression compression, Metrics.Operation sending) {
+    private Producer(Client client, SendRequest template, Options options, Semaphore memory, BatchCompression compression, Metrics.Operation sending) {
         this.client = client;
         this.template = template;
         this.options = options;

@@ -22,7 +22,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * The schema registry of one namespace, for an application that encodes its values itself; a {@link Serde} does that too. A topic's subjects are
+ * The schema registry of one namespace, for an application that encodes its values itself; a {@link ValueSerde} does that too. A topic's subjects are
  * {@code TOPIC-key} and {@code TOPIC-value}. Each call is retried for the client's open timeout.
  */
 public final class Schemas {
@@ -33,11 +33,11 @@ public final class Schemas {
     /** A schema with its id. */
     public static final class Registered {
         private final RegisteredSchema wire;
-        private final Schema schema;
+        private final SchemaSource schema;
 
         private Registered(RegisteredSchema wire) {
             this.wire = wire;
-            schema = Schema.of(wire.getSchema());
+            schema = SchemaSource.of(wire.getSchema());
         }
 
         /** Returns the id, which is unique within the namespace. */
@@ -56,7 +56,7 @@ public final class Schemas {
         }
 
         /** Returns the schema, with the text that was registered first. */
-        public Schema schema() {
+        public SchemaSource schema() {
             return schema;
         }
 
@@ -163,22 +163,22 @@ public final class Schemas {
     }
 
     /** Registers a schema, and returns a writer that keeps its id. */
-    public Writer writer(String subject, Schema schema) throws InterruptedException {
+    public Writer writer(String subject, SchemaSource schema) throws InterruptedException {
         return register(subject, schema).registered.writer();
     }
 
     /** Adds a version to a subject, or returns the version that has this schema. */
-    public Version register(String subject, Schema schema) throws InterruptedException {
+    public Version register(String subject, SchemaSource schema) throws InterruptedException {
         return held(SchemasGrpc.getRegisterMethod(), RegisterSchemaRequest.newBuilder().setNamespace(namespace).setSubject(subject).setSchema(schema.wire()).build());
     }
 
     /** Returns the version of a subject that has this schema. It registers nothing. */
-    public Version find(String subject, Schema schema) throws InterruptedException {
+    public Version find(String subject, SchemaSource schema) throws InterruptedException {
         return held(SchemasGrpc.getFindMethod(), FindSchemaRequest.newBuilder().setNamespace(namespace).setSubject(subject).setSchema(schema.wire()).build());
     }
 
     /** Returns whether a schema could be registered. */
-    public Verdict check(String subject, Schema schema) throws InterruptedException {
+    public Verdict check(String subject, SchemaSource schema) throws InterruptedException {
         var request = CheckSchemaRequest.newBuilder().setNamespace(namespace).setSubject(subject).setSchema(schema.wire()).build();
         var checked = Tasks.await(client.call(SchemasGrpc.getCheckMethod(), request));
         return new Verdict(checked.getCompatible(), List.copyOf(checked.getProblemsList()));
@@ -217,7 +217,7 @@ public final class Schemas {
         return payload(value, isStale ? null : header, waiting);
     }
 
-    Registered referenced(Schema.Reference reference, Waiting waiting) throws InterruptedException {
+    Registered referenced(SchemaSource.Reference reference, Waiting waiting) throws InterruptedException {
         return new Registered(waiting.await(client.call(SchemasGrpc.getGetVersionMethod(), versionRequest(reference.subject(), reference.version()))).getRegistered());
     }
 

@@ -157,7 +157,7 @@ public final class Subscription {
     }
 
     /** As {@link #run(Handler)}, with a {@linkplain Typed#handler handler of typed values}. */
-    public <T> Worker run(Serde<T> serde, TypedHandler<T> handler) throws InterruptedException {
+    public <T> Worker run(ValueSerde<T> serde, TypedHandler<T> handler) throws InterruptedException {
         return run(client.typed(open.getTopic(), serde).handler(handler));
     }
 
@@ -167,7 +167,7 @@ public final class Subscription {
     }
 
     /** As {@link #runBatches(int, Duration, Handler)}, with a {@linkplain Typed#batchHandler handler of typed values}. */
-    public <T> Worker runBatches(Serde<T> serde, int max, Duration wait, Handler<List<Decoded<T>>> handler) throws InterruptedException {
+    public <T> Worker runBatches(ValueSerde<T> serde, int max, Duration wait, Handler<List<Decoded<T>>> handler) throws InterruptedException {
         return batchWorker(max, wait, client.typed(open.getTopic(), serde).batchHandler(handler));
     }
 

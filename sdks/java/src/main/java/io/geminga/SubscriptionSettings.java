@@ -11,7 +11,7 @@ import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
 
-/** Immutable settings of a subscription. An {@linkplain Admin#updateSubscription update} changes only those that their builder was given. */
+/** Immutable settings of a subscription. An {@linkplain GemingaAdmin#updateSubscription update} changes only those that their builder was given. */
 public final class SubscriptionSettings {
     final Common.SubscriptionSettings settings;
     final QueueSettings queue;

@@ -29,12 +29,12 @@ public final class Typed<T> {
     private static final long EXTEND_EVERY_MS = 250;
 
     private final String topic;
-    private final Serde<T> serde;
+    private final ValueSerde<T> serde;
     private final Schemas registry;
     private final Decoders<T> decoders;
     private volatile Schemas.Writer writer;
 
-    Typed(Client client, String topic, Serde<T> serde) {
+    Typed(Client client, String topic, ValueSerde<T> serde) {
         this.topic = topic;
         this.serde = Objects.requireNonNull(serde, "serde");
         registry = client.schemas(Arguments.namespaceOf(topic));
@@ -53,7 +53,7 @@ public final class Typed<T> {
 
     /** As {@link #encode(Object)}, with the key, the headers, the delay and all else of {@code rest}. */
     public Message encode(T value, Message rest) throws InterruptedException {
-        Objects.requireNonNull(value, "the value is null: to send a tombstone, use Serde.optional");
+        Objects.requireNonNull(value, "the value is null: to send a tombstone, use ValueSerde.optional");
         byte[] encoded;
         try {
             encoded = serde.encode(value);
@@ -140,7 +140,7 @@ public final class Typed<T> {
     /** Threads that come first together each register, and get the same version. */
     private Schemas.Writer writer() throws InterruptedException {
         if (writer != null) return writer;
-        Serde.Definition definition = serde.definition();
+        ValueSerde.Definition definition = serde.definition();
         var versions = new HashMap<String, Integer>();
         for (var imported : definition.imports()) versions.put(imported.getKey(), registry.register(imported.getKey(), pinned(imported.getValue(), versions)).version());
         String subject = topic.substring(topic.lastIndexOf('/') + 1) + "-value";
@@ -149,8 +149,8 @@ public final class Typed<T> {
     }
 
     /** Lets its references name these versions of their subjects. */
-    private static Schema pinned(Schema schema, Map<String, Integer> versions) {
-        return new Schema(schema.type(), schema.text(),
-                schema.references().stream().map(one -> new Schema.Reference(one.name(), one.subject(), versions.getOrDefault(one.subject(), one.version()))).toList());
+    private static SchemaSource pinned(SchemaSource schema, Map<String, Integer> versions) {
+        return new SchemaSource(schema.type(), schema.text(),
+                schema.references().stream().map(one -> new SchemaSource.Reference(one.name(), one.subject(), versions.getOrDefault(one.subject(), one.version()))).toList());
     }
 }

@@ -37,15 +37,15 @@ class CapabilitiesTest extends WithServer {
     @Test
     void aReaderFindsThePresentEndAndSeeks() throws Exception {
         publish("a", "b");
-        var reader = client.reader(topic).start(Position.offset(1)).open();
+        var reader = client.reader(topic).start(TopicPosition.offset(1)).open();
         assertEquals("b", reader.receiveAvailable().orElseThrow().keyText());
         assertEquals(Optional.empty(), reader.receive(Duration.ZERO));
         assertEquals(Optional.empty(), reader.receiveAvailable());
         publish("c");
         assertEquals("c", reader.receiveAvailable().orElseThrow().text());
-        reader.seek(Position.EARLIEST);
+        reader.seek(TopicPosition.EARLIEST);
         assertEquals("a", reader.receive().text());
-        reader.seek(Position.LATEST);
+        reader.seek(TopicPosition.LATEST);
         publish("d");
         assertEquals("d", reader.receive().text());
         assertTrue(assertThrows(Refused.class, () -> client.reader(topic).segments(9).open()).is(Reason.SEGMENT_NOT_FOUND));
@@ -59,8 +59,8 @@ class CapabilitiesTest extends WithServer {
     void batchesAreStoredWithTheirCodecAndPeekedAndPulled() throws Exception {
         String value = "long ".repeat(30_000);
         queue.consumer().close();
-        for (Compression compression : List.of(Compression.LZ4, Compression.ZSTD)) {
-            var at = Position.offset(client.producerBuilder(topic).compression(compression).open().send(Message.of(value)).offset().getAsLong());
+        for (BatchCompression compression : List.of(BatchCompression.LZ4, BatchCompression.ZSTD)) {
+            var at = TopicPosition.offset(client.producerBuilder(topic).compression(compression).open().send(Message.of(value)).offset().getAsLong());
             var peek = PeekRequest.newBuilder().setTopic(Arguments.topic(topic)).setFrom(at.wire).build();
             assertEquals(Codec.valueOf("CODEC_" + compression), Tasks.await(client.call(SubscriberGrpc.getPeekMethod(), peek)).getDeliveries(0).getCodec());
             assertEquals(value, client.peek(topic, 0, at, 1).messages().getFirst().text());
@@ -137,8 +137,8 @@ class CapabilitiesTest extends WithServer {
 
     @Test
     void anUpdateKeepsTheSettingsThatItDoesNotName() throws Exception {
-        Admin admin = client.admin();
-        assertEquals(admin.createTopic(topic, 2, Admin.Partitioner.KAFKA), admin.describeTopic(topic));
+        GemingaAdmin admin = client.admin();
+        assertEquals(admin.createTopic(topic, 2, GemingaAdmin.Partitioner.KAFKA), admin.describeTopic(topic));
         var first = SubscriptionSettings.builder().type(Type.parse("key-shared")).attemptsMax(3).ttl(Duration.ofHours(1)).backlogMaxMessages(9L);
         admin.createSubscription(topic, "s", first.build(), Start.EARLIEST);
         admin.updateSubscription(topic, "s", SubscriptionSettings.builder().attemptsMax(5).ttl(null).build());

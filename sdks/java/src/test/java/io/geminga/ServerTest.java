@@ -83,7 +83,7 @@ class ServerTest extends WithServer {
         String source = blocks(Path.of(System.getProperty("checkout"), "sdks/java/README.md")).getFirst().replace("\"orders\"", "\"" + topic + "\"")
                 .replaceFirst("(\\s*}){3}\\s*$", """
 
-                        for (Runnable serde : new Runnable[] {() -> Serde.json(String.class), () -> Serde.avro(String.class)}) {
+                        for (Runnable serde : new Runnable[] {() -> ValueSerde.json(String.class), () -> ValueSerde.avro(String.class)}) {
                             try { serde.run(); } catch (IllegalStateException error) { System.out.println(error.getMessage()); }
                         }}}}""");
         Process program = run(source, System.getenv("GEMINGA_PACKAGE") + "/*");

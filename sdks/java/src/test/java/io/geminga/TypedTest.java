@@ -75,7 +75,7 @@ class TypedTest extends WithServer {
         }
     }
 
-    private <T> T copied(String suffix, Serde<T> serde, T value) throws InterruptedException {
+    private <T> T copied(String suffix, ValueSerde<T> serde, T value) throws InterruptedException {
         Typed<T> typed = client.typed(topic + suffix, serde);
         return typed.decode(typed.encode(value));
     }
@@ -87,9 +87,9 @@ class TypedTest extends WithServer {
 
     @Test
     void aValueReachesItsHandlerWithItsKeyAlsoFromATransaction() throws Exception {
-        var orders = client.producer(topic, Serde.json(Order.class));
+        var orders = client.producer(topic, ValueSerde.json(Order.class));
         var handled = new LinkedBlockingQueue<List<Object>>();
-        queue.run(Serde.json(Order.class), (order, message) -> handled.add(List.of(order, message.keyText())));
+        queue.run(ValueSerde.json(Order.class), (order, message) -> handled.add(List.of(order, message.keyText())));
         orders.send(ORDER, Message.builder().key("a").header("__value_schema_id", new byte[] {0, 0, 9, 9, 9}).build());
         assertEquals(List.of(ORDER, "a"), handled.take());
         try (var txn = client.transaction().begin()) {
@@ -105,10 +105,10 @@ class TypedTest extends WithServer {
         client.admin().createTopic(topic, 1);
         var validation = Policies.newBuilder().setSchemaValidation(SchemaValidation.SCHEMA_VALIDATION_PAYLOAD);
         Tasks.await(client.call(AdminGrpc.getSetPoliciesMethod(), SetPoliciesRequest.newBuilder().setScope("public/default/" + topic).setPolicies(validation).build()));
-        var blobs = client.producer(topic, Serde.json(Blob.class));
+        var blobs = client.producer(topic, ValueSerde.json(Blob.class));
         Receipt receipt = blobs.send(new Blob(1, new byte[] {1, 2}, null, Instant.EPOCH));
-        Stored stored = client.peek(topic, 0, Position.offset(receipt.offset().getAsLong()), 1).messages().getFirst();
-        assertArrayEquals(new byte[] {1, 2}, client.typed(topic, Serde.json(Blob.class)).decode(stored).bytes());
+        Stored stored = client.peek(topic, 0, TopicPosition.offset(receipt.offset().getAsLong()), 1).messages().getFirst();
+        assertArrayEquals(new byte[] {1, 2}, client.typed(topic, ValueSerde.json(Blob.class)).decode(stored).bytes());
         var withoutNumber = Message.of(client.schemas().version(topic + "-value").registered().writer().frame("{}"));
         assertTrue(assertThrows(Refused.class, () -> blobs.untyped().send(withoutNumber)).is(Reason.SCHEMA_VIOLATION));
     }
@@ -116,11 +116,11 @@ class TypedTest extends WithServer {
     @Test
     void valuesThatCannotBeDecodedAreRejectedAndTheRestOfTheirBatchIsHandled() throws Exception {
         Consumer letters = deadLetters();
-        var orders = client.producer(topic, Serde.json(Order.class));
+        var orders = client.producer(topic, ValueSerde.json(Order.class));
         for (Message bad : List.of(Message.of("not JSON"), Message.builder().build(), Message.of(new byte[] {0, 0, 9, 9, 9}))) orders.untyped().sendAsync(bad);
         orders.send(ORDER);
         var handled = new LinkedBlockingQueue<Order>();
-        queue.runBatches(Serde.json(Order.class), 4, Duration.ofSeconds(10), batch -> batch.forEach(one -> handled.add(one.value())));
+        queue.runBatches(ValueSerde.json(Order.class), 4, Duration.ofSeconds(10), batch -> batch.forEach(one -> handled.add(one.value())));
         assertEquals(ORDER, handled.take());
         String reasons = "";
         for (int i = 0; i < 3; i++) reasons += letters.receive().header("geminga-reason").orElseThrow();
@@ -130,41 +130,41 @@ class TypedTest extends WithServer {
 
     @Test
     void anOptionalTypeHasTombstonesAndJsonNeedsNoSchema() throws Exception {
-        Typed<Optional<Line>> lines = client.typed(topic, Serde.optional(Serde.json(Line.class)));
+        Typed<Optional<Line>> lines = client.typed(topic, ValueSerde.optional(ValueSerde.json(Line.class)));
         assertEquals(Optional.empty(), lines.decode(lines.encode(Optional.empty())));
         assertEquals(Optional.of(new Line(Size.L, 2)), lines.decode(Message.of("{\"size\":\"L\",\"count\":2,\"newer\":1}")));
     }
 
     @Test
     void avroTakesRecordsClassesGeneratedClassesAndGenericRecords() throws Exception {
-        assertEquals(ORDER, copied("a", Serde.avro(Order.class), ORDER));
+        assertEquals(ORDER, copied("a", ValueSerde.avro(Order.class), ORDER));
         var parcel = new Parcel(List.of(new Line(Size.S, 1)), Set.of("x"), Map.of("net", 2L), Instant.ofEpochMilli(5), null);
-        assertEquals(parcel, copied("b", Serde.avro(Parcel.class), parcel));
+        assertEquals(parcel, copied("b", ValueSerde.avro(Parcel.class), parcel));
         var mutable = new Mutable();
         mutable.name = "m";
         mutable.lines = new Line[] {new Line(Size.L, 2)};
-        Mutable copy = copied("c", Serde.avro(Mutable.class), mutable);
+        Mutable copy = copied("c", ValueSerde.avro(Mutable.class), mutable);
         assertEquals(List.of("m", new Line(Size.L, 2)), List.of(copy.name, copy.lines[0]));
         var generated = new Generated();
         generated.id = 7;
-        assertEquals(7, copied("d", Serde.avro(Generated.class), generated).id);
+        assertEquals(7, copied("d", ValueSerde.avro(Generated.class), generated).id);
         var generic = new GenericRecordBuilder(Generated.SCHEMA$).set("id", 8L).build();
-        assertEquals(generic, copied("e", AvroSerde.generic(Generated.SCHEMA$), generic));
+        assertEquals(generic, copied("e", AvroValueSerde.generic(Generated.SCHEMA$), generic));
     }
 
     @Test
     void avroResolvesAnOlderSchemaWithReferencesAndRefusesAnotherType() throws Exception {
-        client.schemas().register(topic + "-size", Schema.avro("""
+        client.schemas().register(topic + "-size", SchemaSource.avro("""
                 {"type": "enum", "name": "Size", "symbols": ["L", "S"]}"""));
-        var writer = client.schemas().writer(topic + "-value", Schema.avro("""
+        var writer = client.schemas().writer(topic + "-value", SchemaSource.avro("""
                 {"type": "record", "name": "Old", "fields": [{"name": "size", "type": "Size"}, {"name": "colour", "type": "string"}]}""",
-                new Schema.Reference("Size", topic + "-size", 1)));
+                new SchemaSource.Reference("Size", topic + "-size", 1)));
         var message = Message.of(writer.frame(new byte[] {0, 6, 'r', 'e', 'd'}));
-        assertEquals(new Shirt(Size.L, "red", 3), client.typed(topic, Serde.avro(Shirt.class)).decode(message));
-        Typed<Order> orders = client.typed(topic, Serde.avro(Order.class));
+        assertEquals(new Shirt(Size.L, "red", 3), client.typed(topic, ValueSerde.avro(Shirt.class)).decode(message));
+        Typed<Order> orders = client.typed(topic, ValueSerde.avro(Order.class));
         isDamaged("its type is Old, not Order", () -> orders.decode(message));
         isDamaged("names no schema", () -> orders.decode(Message.of("plain")));
-        isDamaged("it is AVRO, not JSON", () -> client.typed(topic, Serde.json(Order.class)).decode(message));
+        isDamaged("it is AVRO, not JSON", () -> client.typed(topic, ValueSerde.json(Order.class)).decode(message));
         assertTrue(assertThrows(Refused.class, () -> orders.encode(ORDER)).is(Reason.INCOMPATIBLE_SCHEMA));
         assertTrue(assertThrows(Refused.class, () -> orders.encode(new Order(1, null, null, 0))).is(Reason.INVALID_REQUEST));
     }
@@ -172,11 +172,11 @@ class TypedTest extends WithServer {
     @Test
     void protobufRegistersItsImportsAndRefusesAnotherType() throws Exception {
         var reject = DoneRequest.Reject.newBuilder().setId("a").build();
-        Typed<DoneRequest.Reject> rejects = client.typed(topic, Serde.protobuf(DoneRequest.Reject.class));
+        Typed<DoneRequest.Reject> rejects = client.typed(topic, ValueSerde.protobuf(DoneRequest.Reject.class));
         Message message = rejects.encode(reject);
         assertEquals(reject, rejects.decode(message));
         assertEquals(reject, rejects.decode(Message.of(reject.toByteArray())));
-        assertEquals(Schema.Type.PROTOBUF, client.schemas().version("geminga/v1/common.proto").registered().schema().type());
-        isDamaged("its type is geminga.v1.DoneRequest.Reject, not", () -> client.typed(topic, Serde.protobuf(DoneRequest.Release.class)).decode(message));
+        assertEquals(SchemaSource.Type.PROTOBUF, client.schemas().version("geminga/v1/common.proto").registered().schema().type());
+        isDamaged("its type is geminga.v1.DoneRequest.Reject, not", () -> client.typed(topic, ValueSerde.protobuf(DoneRequest.Release.class)).decode(message));
     }
 }

@@ -1,6 +1,6 @@
 package io.geminga.spring;
 
-import io.geminga.Compression;
+import io.geminga.BatchCompression;
 import io.geminga.Subscription;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -56,7 +56,7 @@ public record GemingaProperties(
      * @param memoryBytes Size of one topic's messages without a receipt, beyond which a send blocks.
      * @param compression Compression of the batches.
      */
-    public record Producer(@DefaultValue("2m") Duration messageTimeout, @DefaultValue("64MB") DataSize memoryBytes, @DefaultValue("none") Compression compression) {
+    public record Producer(@DefaultValue("2m") Duration messageTimeout, @DefaultValue("64MB") DataSize memoryBytes, @DefaultValue("none") BatchCompression compression) {
         /** Checks the limits now, because producers are opened at the first send. */
         public Producer {
             if (!messageTimeout.isPositive()) throw new IllegalArgumentException("geminga.producer.message-timeout must be positive");

@@ -18,7 +18,7 @@ import org.springframework.transaction.support.TransactionTemplate;
  * Sends to any topic, from any thread. In a transaction of {@link GemingaTransactionManager}, a send takes effect with the commit.
  *
  * <p>A {@code String}, a {@code byte[]} and a {@link Message} are sent as they are, and null is a tombstone. Any other value is typed: the application's
- * {@link io.geminga.Serde} bean for its class encodes it, or else the application's Jackson mapper, and its schema is registered.
+ * {@link io.geminga.ValueSerde} bean for its class encodes it, or else the application's Jackson mapper, and its schema is registered.
  *
  * <p>A send is retried without duplicates, and its result completes when the message is stored. The first send of a type to a topic waits for the server.
  * It throws a {@link GemingaException} if the topic or the schema is refused, as any send does whose value cannot be encoded.

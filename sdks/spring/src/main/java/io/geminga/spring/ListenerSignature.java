@@ -5,7 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import io.geminga.Decoded;
 import io.geminga.Message;
 import io.geminga.Received;
-import io.geminga.Serde;
+import io.geminga.ValueSerde;
 import java.lang.reflect.Method;
 import java.lang.reflect.Parameter;
 import java.util.ArrayList;
@@ -27,7 +27,7 @@ final class ListenerSignature {
     private final Serdes serdes;
     private final UnaryOperator<String> placeholders;
     private String valueParameter;
-    private Serde<Object> serde;
+    private ValueSerde<Object> serde;
     private boolean takesReceived;
 
     ListenerSignature(Method method, Class<?> beanType, boolean isBatch, Serdes serdes, UnaryOperator<String> placeholders) {
@@ -48,7 +48,7 @@ final class ListenerSignature {
     }
 
     /** Returns none if the method takes no typed value. */
-    Optional<Serde<Object>> serde() {
+    Optional<ValueSerde<Object>> serde() {
         return Optional.ofNullable(serde);
     }
 
@@ -107,7 +107,7 @@ final class ListenerSignature {
     private Function<Decoded<Object>, Object> reader(ResolvableType type, boolean takesTombstone) {
         if (type.toClass() == String.class) return delivery -> delivery.message().text();
         if (type.toClass() == byte[].class) return delivery -> delivery.message().value();
-        serde = takesTombstone ? Serdes.erased(Serde.optional(serdes.reader(type))) : serdes.reader(type);
+        serde = takesTombstone ? Serdes.erased(ValueSerde.optional(serdes.reader(type))) : serdes.reader(type);
         return takesTombstone ? delivery -> ((Optional<?>) delivery.value()).orElse(null) : Decoded::value;
     }
 

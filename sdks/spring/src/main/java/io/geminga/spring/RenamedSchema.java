@@ -8,7 +8,7 @@ import com.github.victools.jsonschema.generator.SchemaGeneratorConfigBuilder;
 import com.github.victools.jsonschema.generator.SchemaVersion;
 import com.github.victools.jsonschema.module.jackson.JacksonOption;
 import com.github.victools.jsonschema.module.jackson.JacksonSchemaModule;
-import io.geminga.Schema;
+import io.geminga.SchemaSource;
 import java.util.List;
 import tools.jackson.databind.SerializationConfig;
 
@@ -16,7 +16,7 @@ import tools.jackson.databind.SerializationConfig;
 final class RenamedSchema {
     private RenamedSchema() {}
 
-    static Schema of(Class<?> type, SerializationConfig mapper) {
+    static SchemaSource of(Class<?> type, SerializationConfig mapper) {
         var config = new SchemaGeneratorConfigBuilder(SchemaVersion.DRAFT_2020_12, OptionPreset.PLAIN_JSON)
                 .with(Option.NULLABLE_FIELDS_BY_DEFAULT, Option.MAP_VALUES_AS_ADDITIONAL_PROPERTIES)
                 .with(new JacksonSchemaModule(JacksonOption.RESPECT_JSONPROPERTY_REQUIRED, JacksonOption.FLATTENED_ENUMS_FROM_JSONVALUE,
@@ -28,6 +28,6 @@ final class RenamedSchema {
             JsonProperty named = field.getAnnotationConsideringFieldAndGetter(JsonProperty.class);
             return named != null && !named.value().isEmpty() ? null : mapper.getPropertyNamingStrategy().nameForField(mapper, null, field.getDeclaredName());
         });
-        return Schema.json(new SchemaGenerator(config.build()).generateSchema(type).toString());
+        return SchemaSource.json(new SchemaGenerator(config.build()).generateSchema(type).toString());
     }
 }

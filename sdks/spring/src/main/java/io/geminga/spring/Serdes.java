@@ -1,7 +1,7 @@
 package io.geminga.spring;
 
-import io.geminga.JsonSerde;
-import io.geminga.Serde;
+import io.geminga.JsonValueSerde;
+import io.geminga.ValueSerde;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -17,7 +17,7 @@ import tools.jackson.databind.json.JsonMapper;
 final class Serdes {
     private final ConfigurableListableBeanFactory beans;
     private final JsonMapper mapper;
-    private final Map<Class<?>, Serde<Object>> writers = new ConcurrentHashMap<>();
+    private final Map<Class<?>, ValueSerde<Object>> writers = new ConcurrentHashMap<>();
 
     Serdes(ConfigurableListableBeanFactory beans, JsonMapper mapper) {
         this.beans = beans;
@@ -25,44 +25,44 @@ final class Serdes {
     }
 
     /** A supertype's bean applies too, so that its subtypes share one schema. */
-    Serde<Object> writer(Class<?> type) {
-        Serde<Object> known = writers.get(type);
+    ValueSerde<Object> writer(Class<?> type) {
+        ValueSerde<Object> known = writers.get(type);
         if (known != null) return known;
-        Serde<Object> found = bean(type, declared -> declared.toClass() == type)
+        ValueSerde<Object> found = bean(type, declared -> declared.toClass() == type)
                 .or(() -> bean(type, declared -> declared.toClass().isAssignableFrom(type))).orElseGet(() -> json(type));
         return writers.computeIfAbsent(type, _ -> found);
     }
 
-    Serde<Object> reader(ResolvableType type) {
+    ValueSerde<Object> reader(ResolvableType type) {
         return bean(type, declared -> declared.isAssignableFrom(type) && type.isAssignableFrom(declared)).orElseGet(() -> {
             if (type.hasGenerics()) {
-                throw new IllegalArgumentException("a value cannot be read as " + type + ": take a class without type parameters, or declare a Serde bean"
+                throw new IllegalArgumentException("a value cannot be read as " + type + ": take a class without type parameters, or declare a ValueSerde bean"
                         + (type.toClass() == List.class ? ", or for batches set batch = \"true\"" : ""));
             }
             return json(ClassUtils.resolvePrimitiveIfNecessary(type.toClass()));
         });
     }
 
-    private Optional<Serde<Object>> bean(Object wanted, Predicate<ResolvableType> fits) {
-        List<String> names = Stream.of(beans.getBeanNamesForType(Serde.class)).filter(name -> fits.test(valueType(name))).toList();
+    private Optional<ValueSerde<Object>> bean(Object wanted, Predicate<ResolvableType> fits) {
+        List<String> names = Stream.of(beans.getBeanNamesForType(ValueSerde.class)).filter(name -> fits.test(valueType(name))).toList();
         if (names.size() > 1) throw new IllegalArgumentException("the beans " + names + " are all serdes of " + wanted + ": keep one");
-        return names.stream().findFirst().map(name -> erased((Serde<?>) beans.getBean(name)));
+        return names.stream().findFirst().map(name -> erased((ValueSerde<?>) beans.getBean(name)));
     }
 
     private ResolvableType valueType(String name) {
         var declared = beans.containsBeanDefinition(name) ? beans.getMergedBeanDefinition(name).getResolvableType() : ResolvableType.forClass(beans.getType(name));
-        ResolvableType type = declared.as(Serde.class).getGeneric(0);
-        if (type.resolve() == null) throw new IllegalArgumentException("the bean " + name + " does not name the type of its values: declare it as in Serde<Order>");
+        ResolvableType type = declared.as(ValueSerde.class).getGeneric(0);
+        if (type.resolve() == null) throw new IllegalArgumentException("the bean " + name + " does not name the type of its values: declare it as in ValueSerde<Order>");
         return type;
     }
 
-    private Serde<Object> json(Class<?> type) {
-        if (mapper.serializationConfig().getPropertyNamingStrategy() == null) return erased(JsonSerde.of(type, mapper));
-        return erased(JsonSerde.of(type, mapper, RenamedSchema.of(type, mapper.serializationConfig())));
+    private ValueSerde<Object> json(Class<?> type) {
+        if (mapper.serializationConfig().getPropertyNamingStrategy() == null) return erased(JsonValueSerde.of(type, mapper));
+        return erased(JsonValueSerde.of(type, mapper, RenamedSchema.of(type, mapper.serializationConfig())));
     }
 
     @SuppressWarnings("unchecked")
-    static Serde<Object> erased(Serde<?> serde) {
-        return (Serde<Object>) serde;
+    static ValueSerde<Object> erased(ValueSerde<?> serde) {
+        return (ValueSerde<Object>) serde;
     }
 }

@@ -5,7 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import com.google.protobuf.StringValue;
 import io.geminga.Message;
 import io.geminga.Received;
-import io.geminga.Serde;
+import io.geminga.ValueSerde;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -92,8 +92,8 @@ class ListenerTest extends WithServer {
     @Lazy
     record OwnFormat(Seen seen) {
         @Bean
-        static Serde<StringValue> texts() {
-            return Serde.protobuf(StringValue.class);
+        static ValueSerde<StringValue> texts() {
+            return ValueSerde.protobuf(StringValue.class);
         }
 
         @GemingaListener(topics = "#{'${in},${out}'.split(',')}")

@@ -4,7 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.geminga.Client;
-import io.geminga.Position;
+import io.geminga.TopicPosition;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -70,7 +70,7 @@ class TransactionTest extends WithServer {
         void on(List<String> values) throws InterruptedException {
             String text = values.getFirst() + (hasSought ? " again" : " first");
             template.send(out, text).join();
-            if (!hasSought) client.seek(in, "s", Position.EARLIEST);
+            if (!hasSought) client.seek(in, "s", TopicPosition.EARLIEST);
             hasSought = true;
             seen.add(text);
         }

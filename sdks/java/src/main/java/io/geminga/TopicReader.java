@@ -21,7 +21,7 @@ import java.util.concurrent.CompletableFuture;
  * Reads a topic's messages without a subscription: each once, and each key in order. It retries while the cluster is unavailable. For a message that cannot be
  * decoded a call throws {@link Damaged}, and the next one goes on behind it.
  */
-public final class Reader implements AutoCloseable {
+public final class TopicReader implements AutoCloseable {
     /** Short, because a silent server is noticed only after it. */
     private static final long WAIT_MS = 3_000;
     /** Between the starts of two calls that find nothing, which a stopping broker answers at once. */
@@ -31,15 +31,15 @@ public final class Reader implements AutoCloseable {
     public static final class Builder {
         private final Client client;
         private final ReadRequest.Builder request = ReadRequest.newBuilder().setMessagesMax(1_000);
-        private Position start = Position.EARLIEST;
+        private TopicPosition start = TopicPosition.EARLIEST;
 
         Builder(Client client, String topic) {
             this.client = client;
             request.setTopic(topic);
         }
 
-        /** Replaces {@link Position#EARLIEST}. */
-        public Builder start(Position start) {
+        /** Replaces {@link TopicPosition#EARLIEST}. */
+        public Builder start(TopicPosition start) {
             this.start = Objects.requireNonNull(start, "start");
             return this;
         }
@@ -64,10 +64,10 @@ public final class Reader implements AutoCloseable {
         }
 
         /** Opens a reader. The topic must exist. */
-        public Reader open() throws InterruptedException {
-            var reader = new Reader(client, request.build());
+        public TopicReader open() throws InterruptedException {
+            var reader = new TopicReader(client, request.build());
             reader.seek(start);
-            return client.adopt(reader, Reader::close);
+            return client.adopt(reader, TopicReader::close);
         }
     }
 
@@ -88,7 +88,7 @@ public final class Reader implements AutoCloseable {
     private GemingaException error;
     private boolean isClosed;
 
-    private Reader(Client client, ReadRequest template) {
+    private TopicReader(Client client, ReadRequest template) {
         this.client = client;
         this.template = template;
         receiving = client.metrics().receive(template.getTopic(), "");
@@ -128,7 +128,7 @@ public final class Reader implements AutoCloseable {
     }
 
     /** Continues at another position. If that fails, the reader stays where it was. */
-    public void seek(Position to) throws InterruptedException {
+    public void seek(TopicPosition to) throws InterruptedException {
         synchronized (this) {
             if (isClosed) throw new Closed("reader");
         }

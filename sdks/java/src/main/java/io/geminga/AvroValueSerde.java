@@ -15,13 +15,13 @@ import org.apache.avro.io.EncoderFactory;
  *
  * @param <T> the type of the values
  */
-public final class AvroSerde<T> implements Serde<T> {
+public final class AvroValueSerde<T> implements ValueSerde<T> {
     private final org.apache.avro.Schema schema;
     private final GenericData model;
     private final DatumWriter<T> writer;
 
     @SuppressWarnings("unchecked") // Avro's models return raw types.
-    private AvroSerde(org.apache.avro.Schema schema, GenericData model) {
+    private AvroValueSerde(org.apache.avro.Schema schema, GenericData model) {
         this.schema = schema;
         this.model = model;
         writer = model.createDatumWriter(schema);
@@ -32,24 +32,24 @@ public final class AvroSerde<T> implements Serde<T> {
      * reflection, with its annotations; an {@code Instant}, a {@code LocalDate} and a {@code UUID} become logical types. The classes of the type need no entry in
      * {@code org.apache.avro.SERIALIZABLE_PACKAGES}.
      */
-    public static <T> Serde<T> of(Class<T> type) {
+    public static <T> ValueSerde<T> of(Class<T> type) {
         return AvroModel.serde(type);
     }
 
     /** Returns a serde for generic records with this schema. */
-    public static Serde<GenericRecord> generic(org.apache.avro.Schema schema) {
+    public static ValueSerde<GenericRecord> generic(org.apache.avro.Schema schema) {
         if (schema.getType() != org.apache.avro.Schema.Type.RECORD) throw new IllegalArgumentException("the schema is " + schema.getType() + ": give a record");
         return with(schema, new GenericData().setFastReaderEnabled(false));
     }
 
     /** Returns a serde for the values that this model has for this schema. */
-    public static <T> Serde<T> with(org.apache.avro.Schema schema, GenericData model) {
-        return new AvroSerde<>(schema, model);
+    public static <T> ValueSerde<T> with(org.apache.avro.Schema schema, GenericData model) {
+        return new AvroValueSerde<>(schema, model);
     }
 
     @Override
     public Definition definition() {
-        return new Definition(Schema.avro(schema.toString()));
+        return new Definition(SchemaSource.avro(schema.toString()));
     }
 
     @Override
@@ -65,7 +65,7 @@ public final class AvroSerde<T> implements Serde<T> {
         String text = written.textOf("AVRO");
         // The registry has accepted it, and a writer's defaults are never used.
         var parser = new org.apache.avro.Schema.Parser(NameValidator.NO_VALIDATION).setValidateDefaults(false);
-        for (Schema reference : written.references()) parser.parse(reference.text());
+        for (SchemaSource reference : written.references()) parser.parse(reference.text());
         org.apache.avro.Schema actual = parser.parse(text);
         checkName(actual);
         @SuppressWarnings("unchecked") // As above.

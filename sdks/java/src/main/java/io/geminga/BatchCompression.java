@@ -7,7 +7,7 @@ import geminga.v1.MessageList;
 import geminga.v1.SendRequest;
 
 /** The compression of a producer's batches. Consumers need no setting for it. */
-public enum Compression {
+public enum BatchCompression {
     /** No compression. */
     NONE(Codec.CODEC_UNSPECIFIED),
     /** lz4, which uses little CPU. */
@@ -17,7 +17,7 @@ public enum Compression {
 
     private final Codec codec;
 
-    Compression(Codec codec) {
+    BatchCompression(Codec codec) {
         this.codec = codec;
     }
 

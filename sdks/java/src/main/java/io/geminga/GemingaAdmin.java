@@ -27,7 +27,7 @@ import java.util.List;
  * Administers topics, subscriptions and dead letters. Names may be short, each create may be repeated with equal arguments, and calls are retried for the
  * client's open timeout.
  */
-public final class Admin {
+public final class GemingaAdmin {
     private static final int PAGE_ITEMS = 500;
 
     /** The mapping from keys to segments. */
@@ -82,7 +82,7 @@ public final class Admin {
 
     private final Client client;
 
-    Admin(Client client) {
+    GemingaAdmin(Client client) {
         this.client = client;
     }
 

@@ -12,7 +12,7 @@ import java.util.Objects;
  * @param text for Protobuf also a {@code FileDescriptorProto} in base64
  * @param references the schemas that it uses
  */
-public record Schema(Type type, String text, List<Reference> references) {
+public record SchemaSource(Type type, String text, List<Reference> references) {
     /** The language of a schema. */
     public enum Type {
         /** Apache Avro. */
@@ -35,35 +35,35 @@ public record Schema(Type type, String text, List<Reference> references) {
     public record Reference(String name, String subject, int version) {}
 
     /** Copies the references. */
-    public Schema {
+    public SchemaSource {
         Objects.requireNonNull(type, "type");
         Objects.requireNonNull(text, "text");
         references = List.copyOf(references);
     }
 
     /** Returns an Avro schema. */
-    public static Schema avro(String text, Reference... references) {
-        return new Schema(Type.AVRO, text, List.of(references));
+    public static SchemaSource avro(String text, Reference... references) {
+        return new SchemaSource(Type.AVRO, text, List.of(references));
     }
 
     /** Returns a Protobuf schema. */
-    public static Schema protobuf(String text, Reference... references) {
-        return new Schema(Type.PROTOBUF, text, List.of(references));
+    public static SchemaSource protobuf(String text, Reference... references) {
+        return new SchemaSource(Type.PROTOBUF, text, List.of(references));
     }
 
     /** Returns a JSON Schema. */
-    public static Schema json(String text, Reference... references) {
-        return new Schema(Type.JSON, text, List.of(references));
+    public static SchemaSource json(String text, Reference... references) {
+        return new SchemaSource(Type.JSON, text, List.of(references));
     }
 
-    static Schema of(geminga.v1.Schema wire) {
+    static SchemaSource of(geminga.v1.Schema wire) {
         Type type = switch (wire.getType()) {
             case SCHEMA_TYPE_UNSPECIFIED, SCHEMA_TYPE_AVRO -> Type.AVRO;
             case SCHEMA_TYPE_PROTOBUF -> Type.PROTOBUF;
             case SCHEMA_TYPE_JSON -> Type.JSON;
             case SCHEMA_TYPE_PULSAR, UNRECOGNIZED -> Type.OTHER;
         };
-        return new Schema(type, wire.getText(), wire.getReferencesList().stream().map(one -> new Reference(one.getName(), one.getSubject(), one.getVersion())).toList());
+        return new SchemaSource(type, wire.getText(), wire.getReferencesList().stream().map(one -> new Reference(one.getName(), one.getSubject(), one.getVersion())).toList());
     }
 
     geminga.v1.Schema wire() {

@@ -19,30 +19,30 @@ import tools.jackson.databind.json.JsonMapper;
  *
  * @param <T> the type of the values
  */
-public final class JsonSerde<T> implements Serde<T> {
+public final class JsonValueSerde<T> implements ValueSerde<T> {
     private final ObjectReader reader;
     private final ObjectWriter writer;
-    private final Schema schema;
+    private final SchemaSource schema;
 
-    private JsonSerde(Class<T> type, ObjectMapper mapper, Schema schema) {
+    private JsonValueSerde(Class<T> type, ObjectMapper mapper, SchemaSource schema) {
         reader = mapper.readerFor(type);
         writer = mapper.writerFor(type);
         this.schema = schema;
     }
 
     /** Returns a serde with Jackson's defaults, and the schema of the type. */
-    public static <T> Serde<T> of(Class<T> type) {
+    public static <T> ValueSerde<T> of(Class<T> type) {
         return of(type, JsonMapper.shared());
     }
 
     /** Returns a serde with this mapper. The schema follows the type and its annotations, and not the mapper's settings, such as a naming strategy. */
-    public static <T> Serde<T> of(Class<T> type, ObjectMapper mapper) {
-        return of(type, mapper, Schema.json(schemaOf(type)));
+    public static <T> ValueSerde<T> of(Class<T> type, ObjectMapper mapper) {
+        return of(type, mapper, SchemaSource.json(schemaOf(type)));
     }
 
     /** Returns a serde that registers this JSON Schema instead of a generated one. */
-    public static <T> Serde<T> of(Class<T> type, ObjectMapper mapper, Schema schema) {
-        return new JsonSerde<>(type, mapper, schema);
+    public static <T> ValueSerde<T> of(Class<T> type, ObjectMapper mapper, SchemaSource schema) {
+        return new JsonValueSerde<>(type, mapper, schema);
     }
 
     private static String schemaOf(Class<?> type) {

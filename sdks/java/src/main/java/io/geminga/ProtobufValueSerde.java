@@ -17,51 +17,51 @@ import java.util.Map;
  *
  * @param <T> the type of the values
  */
-public final class ProtobufSerde<T extends com.google.protobuf.Message> implements Serde<T> {
+public final class ProtobufValueSerde<T extends com.google.protobuf.Message> implements ValueSerde<T> {
     /** The beginnings of the imports that a registry has built in. */
     private static final List<String> BUILT_IN = List.of("google/protobuf/", "google/type/", "confluent/meta.proto", "confluent/type/");
 
     private final T prototype;
     private final Descriptor type;
 
-    private ProtobufSerde(T prototype) {
+    private ProtobufValueSerde(T prototype) {
         this.prototype = prototype;
         type = prototype.getDescriptorForType();
     }
 
     /** Returns a serde for a generated class. */
-    public static <T extends com.google.protobuf.Message> Serde<T> of(Class<T> type) {
+    public static <T extends com.google.protobuf.Message> ValueSerde<T> of(Class<T> type) {
         try {
             return like(type.cast(type.getMethod("getDefaultInstance").invoke(null)));
         } catch (ReflectiveOperationException error) {
-            throw new IllegalArgumentException(type.getName() + " is no generated class: pass one of its messages to ProtobufSerde.like", error);
+            throw new IllegalArgumentException(type.getName() + " is no generated class: pass one of its messages to ProtobufValueSerde.like", error);
         }
     }
 
     /** Returns a serde for the type of this message, which may be a {@code DynamicMessage}. */
-    public static <T extends com.google.protobuf.Message> Serde<T> like(T prototype) {
-        return new ProtobufSerde<>(prototype);
+    public static <T extends com.google.protobuf.Message> ValueSerde<T> like(T prototype) {
+        return new ProtobufValueSerde<>(prototype);
     }
 
     @Override
     public Definition definition() {
-        var imports = new LinkedHashMap<String, Schema>();
-        Schema schema = schemaOf(type.getFile(), imports);
+        var imports = new LinkedHashMap<String, SchemaSource>();
+        SchemaSource schema = schemaOf(type.getFile(), imports);
         var indexes = new ArrayList<Integer>();
         for (Descriptor level = type; level != null; level = level.getContainingType()) indexes.addFirst(level.getIndex());
         return new Definition(schema, List.copyOf(imports.entrySet()), List.copyOf(indexes));
     }
 
     /** Adds the file's imports, each once and after its own. */
-    private static Schema schemaOf(FileDescriptor file, Map<String, Schema> imports) {
-        var references = new ArrayList<Schema.Reference>();
+    private static SchemaSource schemaOf(FileDescriptor file, Map<String, SchemaSource> imports) {
+        var references = new ArrayList<SchemaSource.Reference>();
         for (FileDescriptor imported : file.getDependencies()) {
             String name = imported.getName();
             if (BUILT_IN.stream().anyMatch(name::startsWith)) continue;
             if (!imports.containsKey(name)) imports.put(name, schemaOf(imported, imports));
-            references.add(new Schema.Reference(name, name, 0));
+            references.add(new SchemaSource.Reference(name, name, 0));
         }
-        return new Schema(Schema.Type.PROTOBUF, Base64.getEncoder().encodeToString(file.toProto().toByteArray()), references);
+        return new SchemaSource(SchemaSource.Type.PROTOBUF, Base64.getEncoder().encodeToString(file.toProto().toByteArray()), references);
     }
 
     @Override
@@ -89,7 +89,7 @@ public final class ProtobufSerde<T extends com.google.protobuf.Message> implemen
         for (int index : indexes) {
             // The entry of a map is a nested message in a descriptor, but not for a serializer that counts the messages of a text.
             DescriptorProto message = index < messages.size() && isDeclared(messages.get(index)) ? messages.get(index)
-                    : messages.stream().filter(ProtobufSerde::isDeclared).skip(index).findFirst()
+                    : messages.stream().filter(ProtobufValueSerde::isDeclared).skip(index).findFirst()
                             .orElseThrow(() -> new IllegalArgumentException("its schema has no message at the indexes " + indexes));
             names.add(message.getName());
             messages = message.getNestedTypeList();

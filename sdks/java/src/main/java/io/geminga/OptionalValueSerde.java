@@ -2,8 +2,8 @@ package io.geminga;
 
 import java.util.Optional;
 
-/** The serde of {@link Serde#optional}. */
-record OptionalSerde<T>(Serde<T> inner) implements Serde<Optional<T>> {
+/** The serde of {@link ValueSerde#optional}. */
+record OptionalValueSerde<T>(ValueSerde<T> inner) implements ValueSerde<Optional<T>> {
     @Override
     public Definition definition() {
         return inner.definition();

@@ -6,26 +6,26 @@ import geminga.v1.SubscriberOuterClass.SubscriptionStart;
 import java.time.Instant;
 
 /** A place in a topic, for a reader, a peek or a seek. */
-public final class Position {
+public final class TopicPosition {
     /** The oldest retained message. */
-    public static final Position EARLIEST = new Position(ReadFrom.newBuilder().setAt(SubscriptionStart.SUBSCRIPTION_START_EARLIEST));
+    public static final TopicPosition EARLIEST = new TopicPosition(ReadFrom.newBuilder().setAt(SubscriptionStart.SUBSCRIPTION_START_EARLIEST));
     /** The first message that is published from now on. */
-    public static final Position LATEST = new Position(ReadFrom.newBuilder().setAt(SubscriptionStart.SUBSCRIPTION_START_LATEST));
+    public static final TopicPosition LATEST = new TopicPosition(ReadFrom.newBuilder().setAt(SubscriptionStart.SUBSCRIPTION_START_LATEST));
 
     final ReadFrom wire;
 
-    private Position(ReadFrom.Builder wire) {
+    private TopicPosition(ReadFrom.Builder wire) {
         this.wire = wire.build();
     }
 
     /** Returns the position of this offset, in each segment. */
-    public static Position offset(long offset) {
-        return new Position(ReadFrom.newBuilder().setOffset(Arguments.notNegative("offset", offset)));
+    public static TopicPosition offset(long offset) {
+        return new TopicPosition(ReadFrom.newBuilder().setOffset(Arguments.notNegative("offset", offset)));
     }
 
     /** Returns the position of the first message that was published at or after this time. */
-    public static Position time(Instant time) {
-        return new Position(ReadFrom.newBuilder().setTimeMs(Arguments.epochMillis("time", time)));
+    public static TopicPosition time(Instant time) {
+        return new TopicPosition(ReadFrom.newBuilder().setTimeMs(Arguments.epochMillis("time", time)));
     }
 
     ReadRequest.Builder asStartOf(ReadRequest.Builder request) {
@@ -36,7 +36,7 @@ public final class Position {
 
     @Override
     public boolean equals(Object other) {
-        return other instanceof Position position && wire.equals(position.wire);
+        return other instanceof TopicPosition position && wire.equals(position.wire);
     }
 
     @Override

@@ -10,7 +10,7 @@ import java.util.function.Supplier;
  *
  * @param <T> the type of the values
  */
-public interface Serde<T> {
+public interface ValueSerde<T> {
     /**
      * A schema to register.
      *
@@ -18,9 +18,9 @@ public interface Serde<T> {
      * @param imports subjects and their schemas, which are registered first and in this order. A reference to one of them gets its version
      * @param messageIndexes for Protobuf the message type, as in {@link Schemas.Writer#withMessage}
      */
-    record Definition(Schema schema, List<Map.Entry<String, Schema>> imports, List<Integer> messageIndexes) {
+    record Definition(SchemaSource schema, List<Map.Entry<String, SchemaSource>> imports, List<Integer> messageIndexes) {
         /** Has no imports, and with Protobuf the first message of the file. */
-        public Definition(Schema schema) {
+        public Definition(SchemaSource schema) {
             this(schema, List.of(), Framing.FIRST_MESSAGE);
         }
     }
@@ -29,10 +29,10 @@ public interface Serde<T> {
      * The schema with which a value was written.
      *
      * @param schema as the registry has it. The text of a Protobuf schema is its {@code FileDescriptorProto} in base64
-     * @param references the schemas that it refers to, also indirectly, each after its own references. Empty unless {@link Serde#needsReferences}
+     * @param references the schemas that it refers to, also indirectly, each after its own references. Empty unless {@link ValueSerde#needsReferences}
      * @param messageIndexes for Protobuf the message type; otherwise empty
      */
-    record Written(Schemas.Registered schema, List<Schema> references, List<Integer> messageIndexes) {
+    record Written(Schemas.Registered schema, List<SchemaSource> references, List<Integer> messageIndexes) {
         /** Returns the text of the schema, and throws unless that has this type, such as {@code AVRO}. */
         public String textOf(String typeName) {
             if (!schema.typeName().equals(typeName)) throw new IllegalArgumentException("it is " + schema.typeName() + ", not " + typeName);
@@ -70,27 +70,27 @@ public interface Serde<T> {
         return false;
     }
 
-    /** Returns a {@link JsonSerde}, which needs Jackson and victools' schema generator. */
-    static <T> Serde<T> json(Class<T> type) {
-        return needing("tools.jackson.core:jackson-databind, com.github.victools:jsonschema-generator and jsonschema-module-jackson", () -> JsonSerde.of(type));
+    /** Returns a {@link JsonValueSerde}, which needs Jackson and victools' schema generator. */
+    static <T> ValueSerde<T> json(Class<T> type) {
+        return needing("tools.jackson.core:jackson-databind, com.github.victools:jsonschema-generator and jsonschema-module-jackson", () -> JsonValueSerde.of(type));
     }
 
-    /** Returns an {@link AvroSerde} for a record, a generated class or a class with fields. It needs Apache Avro. */
-    static <T> Serde<T> avro(Class<T> type) {
-        return needing("org.apache.avro:avro", () -> AvroSerde.of(type));
+    /** Returns an {@link AvroValueSerde} for a record, a generated class or a class with fields. It needs Apache Avro. */
+    static <T> ValueSerde<T> avro(Class<T> type) {
+        return needing("org.apache.avro:avro", () -> AvroValueSerde.of(type));
     }
 
-    /** Returns a {@link ProtobufSerde} for a generated class. */
-    static <T extends com.google.protobuf.Message> Serde<T> protobuf(Class<T> type) {
-        return ProtobufSerde.of(type);
+    /** Returns a {@link ProtobufValueSerde} for a generated class. */
+    static <T extends com.google.protobuf.Message> ValueSerde<T> protobuf(Class<T> type) {
+        return ProtobufValueSerde.of(type);
     }
 
     /** Makes a serde's type optional: an empty value is a tombstone. */
-    static <T> Serde<Optional<T>> optional(Serde<T> serde) {
-        return new OptionalSerde<>(serde);
+    static <T> ValueSerde<Optional<T>> optional(ValueSerde<T> serde) {
+        return new OptionalValueSerde<>(serde);
     }
 
-    private static <T> Serde<T> needing(String libraries, Supplier<Serde<T>> make) {
+    private static <T> ValueSerde<T> needing(String libraries, Supplier<ValueSerde<T>> make) {
         try {
             return make.get();
         } catch (NoClassDefFoundError missing) {
