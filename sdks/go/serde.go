@@ -50,10 +50,16 @@ type WrittenSchema struct {
 	MessageIndexes []uint32
 }
 
-// TextOf returns the text of the schema, and fails unless it has this type, such as "AVRO".
+// HasType reports whether the schema has this type, such as "AVRO". Pulsar's "PULSAR_PROTOBUF_NATIVE" is also "PROTOBUF".
+func (w *WrittenSchema) HasType(typeName string) bool {
+	own := w.Schema.GetTypeName()
+	return own == typeName || (own == "PULSAR_PROTOBUF_NATIVE" && typeName == "PROTOBUF")
+}
+
+// TextOf returns the text of the schema, and fails unless it has this type, as [WrittenSchema.HasType] reports.
 func (w *WrittenSchema) TextOf(typeName string) (string, error) {
-	if actual := w.Schema.GetTypeName(); actual != typeName {
-		return "", fmt.Errorf("it is %s, not %s", actual, typeName)
+	if !w.HasType(typeName) {
+		return "", fmt.Errorf("it is %s, not %s", w.Schema.GetTypeName(), typeName)
 	}
 	return w.Schema.GetSchema().GetText(), nil
 }

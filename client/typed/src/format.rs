@@ -74,13 +74,20 @@ pub struct Written {
 }
 
 impl Written {
-    /// The text of the schema, which must be of this type, such as `AVRO`.
+    /// Whether the schema is of this type, such as `AVRO`. Pulsar's `PULSAR_PROTOBUF_NATIVE` is also `PROTOBUF`.
+    #[must_use]
+    pub fn is(&self, type_name: &str) -> bool {
+        let own = self.schema.type_name.as_str();
+        own == type_name || (own == "PULSAR_PROTOBUF_NATIVE" && type_name == "PROTOBUF")
+    }
+
+    /// The text of the schema, which must [be](Self::is) of this type.
     ///
     /// # Errors
     /// It has another type.
     pub fn text_of(&self, type_name: &str) -> Result<&str, Cause> {
         match &self.schema.schema {
-            Some(schema) if self.schema.type_name == type_name => Ok(schema.text.as_str()),
+            Some(schema) if self.is(type_name) => Ok(schema.text.as_str()),
             _ => Err(format!("it is {}, not {type_name}", self.schema.type_name).into()),
         }
     }

@@ -32,9 +32,8 @@ impl<T: Serialize + DeserializeOwned + JsonSchema + Send + 'static> Serde for Js
 
     fn decoder(&self, written: Option<&Written>) -> Result<Decoder<T>, Cause> {
         // Pulsar's JSON and string types are JSON too.
-        if let Some(other @ ("AVRO" | "PROTOBUF")) = written.map(|it| it.schema.type_name.as_str())
-        {
-            return Err(format!("it is {other}, not JSON").into());
+        if let Some(other) = written.filter(|it| it.is("AVRO") || it.is("PROTOBUF")) {
+            return Err(format!("it is {}, not JSON", other.schema.type_name).into());
         }
         Ok(Box::new(|bytes: &[u8]| serde_json::from_slice::<T>(bytes).map_err(Cause::from)))
     }

@@ -65,10 +65,8 @@ func (s serde[T]) Encode(value T) ([]byte, error) {
 
 func (s serde[T]) Decoder(written *geminga.WrittenSchema) (geminga.Decoder[T], error) {
 	// Pulsar's JSON and string types are JSON too.
-	if written != nil {
-		if other := written.Schema.GetTypeName(); other == "AVRO" || other == "PROTOBUF" {
-			return nil, fmt.Errorf("it is %s, not JSON", other)
-		}
+	if written != nil && (written.HasType("AVRO") || written.HasType("PROTOBUF")) {
+		return nil, fmt.Errorf("it is %s, not JSON", written.Schema.GetTypeName())
 	}
 	return func(data []byte) (value T, _ error) {
 		if err := json.Unmarshal(data, &value); err != nil {

@@ -3,7 +3,7 @@ import { DamagedError, DecodeError, typed } from "../errors.js";
 import type { Content } from "../message.js";
 import type { Payload, Schemas } from "../schemas/registry.js";
 import type { RegisteredSchema } from "../schemas/schema.js";
-import type { Decoder, Serde, Written } from "./serde.js";
+import { type Decoder, hasType, type Serde, type Written } from "./serde.js";
 
 /** The cache starts anew when it has this many decoders. */
 const CACHED_MAX = 1000;
@@ -41,7 +41,7 @@ export class Decoding<Value> {
   async #writtenOf({ schema, messageIndexes }: Payload): Promise<Written> {
     const references = new Map<number, RegisteredSchema>();
     if (this.serde.needsReferences) await this.#addReferences(schema, references);
-    const descriptor = schema.typeName === "PROTOBUF" ? await this.registry.descriptorOf(schema.id) : undefined;
+    const descriptor = hasType(schema, "PROTOBUF") ? await this.registry.descriptorOf(schema.id) : undefined;
     return { schema, references: [...references.values()], messageIndexes, descriptor };
   }
 

@@ -62,8 +62,8 @@ export function json<Value, Input = Value>(schema: StandardSchema<Value, Input>)
     },
     decoder(written) {
       // Pulsar's JSON and string types are JSON too.
-      const type = written?.schema.typeName;
-      if (type === "AVRO" || type === "PROTOBUF") throw new Error(`it is ${type}, not JSON`);
+      const isBinary = written?.schema.typeName === "AVRO" || written?.descriptor !== undefined;
+      if (isBinary) throw new Error(`it is ${written?.schema.typeName}, not JSON`);
       return decode;
     },
   };

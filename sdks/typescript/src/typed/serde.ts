@@ -52,6 +52,11 @@ export function optional<Value, Input>(serde: Serde<Value, Input>): Serde<Value 
   };
 }
 
+/** Pulsar's `PULSAR_PROTOBUF_NATIVE` is also `PROTOBUF`. */
+export function hasType(schema: RegisteredSchema, typeName: string): boolean {
+  return schema.typeName === typeName || (schema.typeName === "PULSAR_PROTOBUF_NATIVE" && typeName === "PROTOBUF");
+}
+
 export function expectType({ schema }: Written, typeName: string): void {
-  if (schema.typeName !== typeName) throw new Error(`it is ${schema.typeName}, not ${typeName}`);
+  if (!hasType(schema, typeName)) throw new Error(`it is ${schema.typeName}, not ${typeName}`);
 }

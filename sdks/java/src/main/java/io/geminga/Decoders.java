@@ -60,7 +60,7 @@ final class Decoders<T> {
         Registered schema = payload.schema();
         var references = new ArrayList<SchemaSource>();
         if (serde.needsReferences()) addReferences(schema.schema(), new HashSet<>(), references, waiting);
-        if (schema.typeName().equals("PROTOBUF")) schema = registry.serialized(schema.id(), waiting);
+        if (schema.hasType("PROTOBUF")) schema = registry.serialized(schema.id(), waiting);
         return new ValueSerde.Written(schema, List.copyOf(references), payload.messageIndexes());
     }
 

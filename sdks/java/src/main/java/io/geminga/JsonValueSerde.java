@@ -70,7 +70,7 @@ public final class JsonValueSerde<T> implements ValueSerde<T> {
     @Override
     public Decoder<T> decoder(Written written) {
         // Pulsar's JSON and string types are JSON too.
-        if (written != null && written.schema().typeName().matches("AVRO|PROTOBUF")) {
+        if (written != null && (written.schema().hasType("AVRO") || written.schema().hasType("PROTOBUF"))) {
             throw new IllegalArgumentException("it is " + written.schema().typeName() + ", not JSON");
         }
         return reader::readValue;

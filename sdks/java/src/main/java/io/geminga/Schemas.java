@@ -55,6 +55,11 @@ public final class Schemas {
             return wire.getTypeName();
         }
 
+        /** Pulsar's PULSAR_PROTOBUF_NATIVE is also PROTOBUF. */
+        boolean hasType(String name) {
+            return typeName().equals(name) || (typeName().equals("PULSAR_PROTOBUF_NATIVE") && name.equals("PROTOBUF"));
+        }
+
         /** Returns the schema, with the text that was registered first. */
         public SchemaSource schema() {
             return schema;

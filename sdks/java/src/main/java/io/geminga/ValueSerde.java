@@ -33,9 +33,9 @@ public interface ValueSerde<T> {
      * @param messageIndexes for Protobuf the message type; otherwise empty
      */
     record Written(Schemas.Registered schema, List<SchemaSource> references, List<Integer> messageIndexes) {
-        /** Returns the text of the schema, and throws unless that has this type, such as {@code AVRO}. */
+        /** Returns the text of the schema, and throws unless that has this type, such as {@code AVRO}. Pulsar's native Protobuf is also {@code PROTOBUF}. */
         public String textOf(String typeName) {
-            if (!schema.typeName().equals(typeName)) throw new IllegalArgumentException("it is " + schema.typeName() + ", not " + typeName);
+            if (!schema.hasType(typeName)) throw new IllegalArgumentException("it is " + schema.typeName() + ", not " + typeName);
             return schema.schema().text();
         }
     }
