@@ -87,7 +87,7 @@ export class Transaction {
       if (!(await within(transport.openTimeoutMs, turn))) {
         throw new RefusedError(
           "BUSY",
-          `the transactional id ${transactionalId} has an open transaction: end it, or use another id`,
+          `this client has another open transaction with the transactional id ${transactionalId}: end it, or use another id`,
         );
       }
       const begun = await transport.idempotent(TransactionsService.begin, { ...request, heldEpoch: id.epoch });

@@ -31,7 +31,7 @@ export async function seek(
 ): Promise<Map<number, number>> {
   const { segment } = known("the options", options, ["segment"]);
   const { latest, ...place } = startOf(position);
-  const { segments } = await transport.once(SubscriberService.seek, {
+  const { segments } = await transport.idempotent(SubscriberService.seek, {
     topic: fullTopic(topic),
     subscription: text("the subscription", subscription),
     segment: segment === undefined ? undefined : integer("segment", segment, 0),

@@ -277,7 +277,13 @@ public final class Client implements AutoCloseable {
 
     /** Unlike {@code get}, {@code getOrNoop} lets the application set the global provider later. */
     Metrics metrics() {
-        return new Metrics(meterProvider != null ? meterProvider : GlobalOpenTelemetry.getOrNoop().getMeterProvider());
+        if (meterProvider != null) return new Metrics(meterProvider);
+        try {
+            return new Metrics(GlobalOpenTelemetry.getOrNoop().getMeterProvider());
+        } catch (NoSuchMethodError olderApi) {
+            // An application's BOM, such as Spring Boot's, can choose an older API than this SDK's POM.
+            return new Metrics(MeterProvider.noop());
+        }
     }
 
     <T> T adopt(T opened, java.util.function.Consumer<T> close) {

@@ -74,7 +74,7 @@ public final class Transaction implements AutoCloseable {
             String name = next.getTransactionalId();
             Identity identity = name.isEmpty() ? new Identity() : client.identities.computeIfAbsent(List.of(next.getNamespace(), name), key -> new Identity());
             if (!identity.turn.tryAcquire(client.openTimeoutMs, MILLISECONDS)) {
-                throw new Refused(Reason.BUSY, "the transactional id " + name + " has an open transaction: end it first, or use another id");
+                throw new Refused(Reason.BUSY, "this client has another open transaction with the transactional id " + name + ": end it first, or use another id");
             }
             BeginTransactionResponse begun;
             try {
