@@ -29,9 +29,9 @@ impl Language {
         }
     }
 
-    /// Whether its SDK has only producers, workers, requests and transactions.
-    pub(crate) fn is_thin(self) -> bool {
-        matches!(self, Self::Java | Self::TypeScript)
+    /// Whether its SDK watches layouts and has a stream to each segment. The others leave that to the broker that they call.
+    pub(crate) fn has_segment_streams(self) -> bool {
+        matches!(self, Self::Rust | Self::Python | Self::Go)
     }
 
     /// The driver; the first call of a language may build it.

@@ -31,12 +31,6 @@ const SHORT_TIMERS: Duration = Duration::from_millis(400);
 /// Turns of a row's runtime in which its tasks pass on all that is in their sockets and pipes.
 const TURNS: u32 = 32;
 
-/// The operations that the driver of a thin SDK offers.
-const THIN_OPS: &str = "connect disconnect producer send flush consumer receive receive_batch settle worker job finish cancelled \
-    close request reply transaction commit abort usage";
-/// The first id of a companion's requests, and so of its objects.
-const COMPANION_IDS: u64 = 1 << 40;
-
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Value>>>>;
 
 /// Killed when it is dropped.
@@ -46,24 +40,17 @@ pub(crate) struct Sdk {
     waiting: Waiting,
     next_id: AtomicU64,
     log: Arc<Mutex<Vec<String>>>,
-    /// Beside a thin SDK: the Rust driver that does what that SDK does not offer.
-    companion: Option<Box<Sdk>>,
 }
 
 impl Sdk {
     /// Starts a driver and connects it, with these fields of `connect`.
     pub(crate) async fn connect(language: Language, fields: Value) -> Self {
-        let mut sdk = Self::start(language, 1);
-        if language.is_thin() {
-            let companion = Self::start(Language::Rust, COMPANION_IDS);
-            companion.ask("connect", fields.clone()).ok().await;
-            sdk.companion = Some(Box::new(companion));
-        }
+        let sdk = Self::start(language);
         sdk.ask("connect", fields).ok().await;
         sdk
     }
 
-    fn start(language: Language, first_id: u64) -> Self {
+    fn start(language: Language) -> Self {
         let mut command = language.driver();
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.kill_on_drop(true);
@@ -96,7 +83,7 @@ impl Sdk {
                 logged.lock().push(line);
             }
         });
-        Self { child, requests, waiting, next_id: AtomicU64::new(first_id), log, companion: None }
+        Self { child, requests, waiting, next_id: AtomicU64::new(1), log }
     }
 
     /// As [`Self::connect`], to one plain `host:port`.
@@ -106,13 +93,6 @@ impl Sdk {
 
     /// Sends a request now; its answer may be awaited later.
     pub(crate) fn ask(&self, op: &'static str, fields: Value) -> Request {
-        let is_companions = |name: &str| fields[name].as_u64() >= Some(COMPANION_IDS);
-        if let Some(companion) = &self.companion
-            && (THIN_OPS.split(' ').all(|offered| offered != op)
-                || ["source", "object", "message"].into_iter().any(is_companions))
-        {
-            return companion.ask(op, fields);
-        }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(id, answer);

@@ -59,16 +59,21 @@ fn no_metadata() -> Status {
 }
 
 pub(super) async fn a_call_goes_past_servers_that_cannot_work(language: Language) {
-    let (first, second, third) =
-        (Server::start().await, Server::start().await, Server::start().await);
-    let sdk = connect(language, &[&first.address, &second.address, &third.address]).await;
+    let servers = [Server::start().await, Server::start().await, Server::start().await];
+    let sdk = connect(language, &servers.each_ref().map(|server| &server.address)).await;
     let sought = seek(&sdk);
-    answers_seek(&first, Err(no_metadata())).await;
-    answers_seek(&second, Err(Status::unavailable("cut off"))).await;
-    answers_seek(&third, Ok(())).await;
+    let first = tokio::select! {
+        () = answers_seek(&servers[0], Err(no_metadata())) => 0_usize,
+        () = answers_seek(&servers[1], Err(no_metadata())) => 1,
+        () = answers_seek(&servers[2], Err(no_metadata())) => 2,
+    };
+    assert!(first == 0 || language == Language::Java, "only Java begins at a random server");
+    let (second, third) = (&servers[(first + 1) % 3], &servers[(first + 2) % 3]);
+    answers_seek(second, Err(Status::unavailable("cut off"))).await;
+    answers_seek(third, Ok(())).await;
     sought.ok().await;
     let sought = seek(&sdk);
-    answers_seek(&third, Ok(())).await;
+    answers_seek(third, Ok(())).await;
     sought.ok().await;
 }
 

@@ -65,8 +65,15 @@ pub(super) async fn a_steady_load_leaves_memory_threads_and_descriptors_flat(lan
         sleep(5 * sixth).await;
         let late = sdk.usage().await;
         println!("{}: after {sixth:?} {early:?}, after {seconds} s {late:?}", language.name());
-        assert!(late.memory_kib <= early.memory_kib + 16 * 1_024, "{early:?}, {late:?}");
-        assert!(late.threads <= early.threads + 4 && late.descriptors <= early.descriptors + 4);
+        // These runtimes fill their heaps before they collect, and Java keeps idle threads. An hour's load is larger than this.
+        let (more_mib, more_threads) = match language {
+            Language::Java => (128, 16),
+            Language::TypeScript => (128, 4),
+            Language::Rust | Language::Python | Language::Go => (16, 4),
+        };
+        assert!(late.memory_kib <= early.memory_kib + more_mib * 1_024, "{early:?}, {late:?}");
+        assert!(late.threads <= early.threads + more_threads, "{early:?}, {late:?}");
+        assert!(late.descriptors <= early.descriptors + 4, "{early:?}, {late:?}");
         // The driver has a task for each request that is on its way.
         assert!(late.tasks <= early.tasks + 600, "{early:?}, {late:?}");
     })

@@ -83,9 +83,7 @@ pub(super) async fn exclusive_keeps_order_and_refuses_a_second_consumer(language
     for n in 0..500 {
         let message = it.sdk.receive(consumer).await;
         assert_eq!((message.offset(), message.text()), (n, n.to_string()));
-        if language.is_thin() && n < 400 {
-            let _close_waits_for_it = it.sdk.accept(&message);
-        } else if n == 399 {
+        if n == 399 {
             it.sdk.settle(&message, "accept_up_to", json!({})).ok().await;
         }
     }
@@ -317,21 +315,23 @@ pub(super) async fn rust_reads_what_it_writes_and_the_reverse(language: Language
     for (name, writer, reader) in [("there", &it.sdk, &rust), ("back", &rust, &it.sdk)] {
         let latest =
             json!({"topic": TOPIC, "subscription": name, "from": "latest", "start": "latest"});
-        let source =
-            reader.open(if language.is_thin() { "consumer" } else { "reader" }, latest).await;
+        let sources =
+            [reader.open("reader", latest.clone()).await, reader.open("consumer", latest).await];
         for compression in [None, Some("lz4"), Some("zstd")] {
             let producer =
                 writer.open("producer", json!({"topic": TOPIC, "compression": compression})).await;
             for message in &messages {
                 writer.ask("send", with(json!({"producer": producer}), message.clone())).ok().await;
-                let mut read = reader.receive(source).await.fields;
-                // Only headers of one name have an order.
-                read["headers"]
-                    .as_array_mut()
-                    .expect("a list")
-                    .sort_by_key(|header| header[0].to_string());
-                for (field, expected) in message.as_object().expect("an object") {
-                    assert!(read[field] == *expected, "{field} with {compression:?}");
+                for source in sources {
+                    let mut read = reader.receive(source).await.fields;
+                    // Only headers of one name have an order.
+                    read["headers"]
+                        .as_array_mut()
+                        .expect("a list")
+                        .sort_by_key(|header| header[0].to_string());
+                    for (field, expected) in message.as_object().expect("an object") {
+                        assert!(read[field] == *expected, "{field} with {compression:?}");
+                    }
                 }
             }
         }

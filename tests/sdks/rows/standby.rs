@@ -80,8 +80,7 @@ impl Application {
         let consumer = queue.sdk.open("consumer", consumer).await;
         let pool = queue.pool(json!({"handlers": 1})).await;
         standby.has_copied(0).await;
-        let reads_in = if language.is_thin() { Language::Rust } else { language };
-        let reading = Sdk::connect(reads_in, json!({"servers": servers})).await;
+        let reading = Sdk::connect(language, json!({"servers": servers})).await;
         let reader = reading.open("reader", json!({"topic": TOPIC, "from": "earliest"})).await;
         Self { queue, consumer, pool, reading, reader }
     }

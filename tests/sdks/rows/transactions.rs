@@ -400,6 +400,10 @@ pub(super) async fn a_transaction_outlives_a_kill_of_the_server_and_acks_pulled_
     job.sdk.send_in(txn, job.output, "before").ok().await;
     job.sdk.ask("flush", json!({"txn": txn})).ok().await;
     job.server.process.kill();
+    if !language.has_segment_streams() {
+        // A `Send` call in a transaction cannot be repeated, so the SDK must first notice that its connection is gone.
+        job.sdk.until_idle(std::future::pending::<()>()).await;
+    }
     let _after = job.sdk.send_in(txn, job.output, "after");
     let committed = job.sdk.commit(txn);
     job.server.start_again().await;

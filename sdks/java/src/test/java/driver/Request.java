@@ -65,6 +65,7 @@ record Request(JsonObject fields) {
     /** It names every setting of a part that the request has, so that an update replaces that part. */
     SubscriptionSettings settings() {
         var settings = SubscriptionSettings.builder().type(type()).lease(time("lease_ms").orElse(null)).attemptsMax(number("attempts_max").orElse(0));
+        time("backoff_ms").ifPresent(first -> settings.backoff(first, Duration.ofMinutes(1)));
         if (get("queue").isEmpty()) return settings.build();
         Request queue = part("queue");
         return settings.filter(queue.text("filter").orElse(null)).priorityMax(queue.number("priority_max").orElse(0)).ttl(queue.time("ttl_ms").orElse(null))

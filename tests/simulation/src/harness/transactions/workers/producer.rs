@@ -1,4 +1,4 @@
-//! A producer as in the thin SDKs: named `Send` calls that follow the layout.
+//! A producer as in the Java and TypeScript SDKs: named `Send` calls that follow the layout.
 
 use std::collections::BTreeSet;
 
