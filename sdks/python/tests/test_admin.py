@@ -41,6 +41,9 @@ def test_dead_letters_are_listed_replayed_and_discarded_over_all_pages(client: C
             assert again.key == b"7"
     with pytest.raises(InvalidRequest):  # a filter without a condition is a mistake, and not "all"
         admin.discard_dead_letters(short, "work", filter=DeadLetterFilter())
+    for call in (admin.replay_dead_letters, admin.discard_dead_letters):
+        with pytest.raises(InvalidRequest, match="ids is empty"):
+            call(short, "work", filter=DeadLetterFilter(ids=[], reason="bad"))
     assert admin.discard_dead_letters(short, "work") == count - 1
     eventually(lambda: not admin.list_dead_letters(short, "work"))
 

@@ -5,14 +5,15 @@ from dataclasses import dataclass
 
 from ._names import unsigned
 from .admin.v1 import console_pb2 as wire
+from .reasons import InvalidRequest
 
 
 @dataclass(frozen=True, kw_only=True)
 class DeadLetterFilter:
     """A dead letter matches if it meets every condition that is given."""
 
-    ids: Sequence[str] = ()
-    """Its `id` is one of these, or lies in one such as `0:10-19`. At most 1,000."""
+    ids: Sequence[str] | None = None
+    """Its `id` is one of these, or lies in one such as `0:10-19`. From 1 to 1,000 of them."""
     key: str | None = None
     header: str = ""
     """It has a header of this name, with `header_value` if that is given."""
@@ -50,6 +51,8 @@ def filter_on_the_wire(filter: DeadLetterFilter | None) -> wire.DeadLetterFilter
         return None
     if isinstance(filter.ids, str):
         raise TypeError(f"ids is a str: expected a list, such as [{filter.ids!r}]")
+    if filter.ids is not None and not filter.ids:  # the server would take that for no condition
+        raise InvalidRequest("ids is empty: give at least one, or leave it out for any id")
     return wire.DeadLetterFilter(
         ids=filter.ids,
         key=filter.key,
