@@ -9,7 +9,7 @@ use geminga_proto::{
     reason::Reason,
     v1::{
         Message, ReadMessage, ReadRequest, ReadResponse, SendRequest,
-        messages_client::MessagesClient, read_request::Start,
+        messages_client::MessagesClient,
     },
 };
 use tonic::Status;
@@ -27,7 +27,7 @@ pub(crate) fn reading() -> ReadRequest {
 }
 
 fn after(response: &ReadResponse) -> ReadRequest {
-    ReadRequest { start: Some(Start::Position(response.position.clone())), ..reading() }
+    ReadRequest { position: Some(response.position.clone()), ..reading() }
 }
 
 /// By a client with gRPC's default limit of 4 MiB.
@@ -43,7 +43,7 @@ pub(crate) async fn read_all(client: &Client, mut request: ReadRequest) -> Vec<R
         if response.at_end {
             return all;
         }
-        request.start = Some(Start::Position(response.position));
+        request.position = Some(response.position);
     }
 }
 
@@ -103,7 +103,7 @@ async fn each_key_stays_in_order_across_splits_and_a_new_segment_is_read_from_it
     let cluster = Cluster::start().await;
     let client = with_topic(&cluster, 1).await;
     publish(&client, 0..20).await;
-    let latest = ReadRequest { start: Some(Start::Latest(true)), ..reading() };
+    let latest = ReadRequest { latest: true, ..reading() };
     let opened = read(&client, latest).await.expect("read");
     assert!(opened.messages.is_empty() && opened.at_end);
     publish(&client, 20..120).await;
@@ -143,9 +143,11 @@ async fn a_read_has_the_starts_the_filter_and_the_compacted_view_of_a_reader() {
     let cluster = Cluster::start().await;
     let client = with_topic(&cluster, 1).await;
     publish(&client, 0..40).await;
-    for (start, first) in [(Start::Offset(38), 38), (Start::TimeMs(1), 0), (Start::Offset(99), 40)]
+    for (offset, time_ms, first) in [(Some(38), None, 38), (None, Some(1), 0), (Some(99), None, 40)]
     {
-        let all = read_all(&client, ReadRequest { start: Some(start), ..reading() }).await;
+        // One message a call, so that later calls have both the start and a position.
+        let request = ReadRequest { offset, time_ms, messages_max: 1, ..reading() };
+        let all = read_all(&client, request).await;
         assert_eq!(values(&all), (first..40).collect::<Vec<u32>>());
     }
     let filtered = ReadRequest { filter: "$key = '3'".into(), messages_max: 1, ..reading() };
@@ -172,9 +174,10 @@ async fn a_response_stays_below_the_default_limit_of_clients() {
 async fn invalid_requests_and_the_position_of_a_deleted_topic_are_refused() {
     let cluster = Cluster::start().await;
     let client = with_topic(&cluster, 1).await;
-    let junk = Some(Start::Position(Bytes::from_static(b"junk")));
+    let junk = Some(Bytes::from_static(b"junk"));
     for (request, reason) in [
-        (ReadRequest { start: junk, ..reading() }, Reason::InvalidRequest),
+        (ReadRequest { position: junk, ..reading() }, Reason::InvalidRequest),
+        (ReadRequest { offset: Some(0), latest: true, ..reading() }, Reason::InvalidRequest),
         (ReadRequest { wait_ms: 30_001, ..reading() }, Reason::InvalidRequest),
         (ReadRequest { messages_max: 1_001, ..reading() }, Reason::InvalidRequest),
         (ReadRequest { filter: "a = ".into(), ..reading() }, Reason::InvalidFilter),

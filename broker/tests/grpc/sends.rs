@@ -11,7 +11,7 @@ use geminga_proto::{
         AccessMode, Batch, Codec, CompressedMessages, Header, Message, MessageList, OpenPublish,
         Partitioner, PeekRequest, ReadFrom, ReadRequest, Record, RecordBatch, SchemaValidation,
         SendRequest, SendResponse, Sent, messages_client::MessagesClient, publish_frame::Frame,
-        publish_reply::Reply, read_from, read_request,
+        publish_reply::Reply, read_from,
     },
 };
 use prost::Message as _;
@@ -327,8 +327,7 @@ async fn compressed_messages_are_stored_with_their_codec_and_come_back_whole() {
         let peek = PeekRequest { topic: TOPIC.into(), from, ..PeekRequest::default() };
         let peeked = client.subscriber().peek(peek).await.expect("peeked").into_inner();
         assert_eq!(peeked.deliveries[0].codec(), codec);
-        let start = Some(read_request::Start::Offset(offset));
-        let all = read_all(&client, ReadRequest { start, ..reading() }).await;
+        let all = read_all(&client, ReadRequest { offset: Some(offset), ..reading() }).await;
         assert_eq!(all.into_iter().filter_map(|one| one.message).collect::<Vec<_>>(), sent);
     }
 }

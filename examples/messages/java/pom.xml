@@ -59,8 +59,8 @@
         <version>3.16.0</version>
         <configuration>
           <showWarnings>true</showWarnings>
-          <!-- The classes that protoc generates draw warnings of the kinds serial and fallthrough. -->
-          <compilerArgs><arg>-Xlint:all,-serial,-fallthrough</arg><arg>-Werror</arg></compilerArgs>
+          <!-- The classes that protoc generates draw warnings of the kind serial. -->
+          <compilerArgs><arg>-Xlint:all,-serial</arg><arg>-Werror</arg></compilerArgs>
         </configuration>
       </plugin>
       <plugin>

@@ -200,7 +200,7 @@ pub struct AmqpPolicySpec {
     /// Of the policies that match, the one with the highest priority applies.
     #[serde(default)]
     pub priority: i32,
-    /// RabbitMQ's keys, such as max-length. Limits and TTLs also apply to the messages that are already queued.
+    /// RabbitMQ's keys, such as max-length. Limits also apply to the messages that are already queued.
     pub definition: Fields,
     /// The effect on the server of deleting this object. With Retain the policy stays in force.
     #[serde(default)]

@@ -253,7 +253,7 @@ type ConnectedClient struct {
 	Library string `protobuf:"bytes,6,opt,name=library,proto3" json:"library,omitempty"`
 	Name    string `protobuf:"bytes,7,opt,name=name,proto3" json:"name,omitempty"`
 	SinceMs uint64 `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // milliseconds since the Unix epoch
-	// Empty: it has used none, or several. Only an admin of the cluster can disconnect it then.
+	// Empty: it has used none, or several. Disconnecting it then needs the role operate on the cluster.
 	Tenant string `protobuf:"bytes,9,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Those that match the request, then the busiest: at most 10, or 1,000 for a request with an `id`.
 	Activities []*ClientActivity `protobuf:"bytes,10,rep,name=activities,proto3" json:"activities,omitempty"`

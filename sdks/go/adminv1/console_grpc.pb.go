@@ -53,7 +53,7 @@ type ConsoleClient interface {
 	ListLag(ctx context.Context, in *ListLagRequest, opts ...grpc.CallOption) (*ListLagResponse, error)
 	// The connections of all protocols whose tenant, topics or subscriptions the caller may describe.
 	ListClients(ctx context.Context, in *ListClientsRequest, opts ...grpc.CallOption) (*ListClientsResponse, error)
-	// Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+	// Closes one of them. It needs the role operate on the client's `tenant`, and is audited. The client may connect again.
 	DisconnectClient(ctx context.Context, in *DisconnectClientRequest, opts ...grpc.CallOption) (*DisconnectClientResponse, error)
 	// The stored bytes of the topics that the caller may describe, and the reasons why they are kept. No segment is loaded for it.
 	ListDiskUsage(ctx context.Context, in *ListDiskUsageRequest, opts ...grpc.CallOption) (*ListDiskUsageResponse, error)
@@ -261,7 +261,7 @@ type ConsoleServer interface {
 	ListLag(context.Context, *ListLagRequest) (*ListLagResponse, error)
 	// The connections of all protocols whose tenant, topics or subscriptions the caller may describe.
 	ListClients(context.Context, *ListClientsRequest) (*ListClientsResponse, error)
-	// Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+	// Closes one of them. It needs the role operate on the client's `tenant`, and is audited. The client may connect again.
 	DisconnectClient(context.Context, *DisconnectClientRequest) (*DisconnectClientResponse, error)
 	// The stored bytes of the topics that the caller may describe, and the reasons why they are kept. No segment is loaded for it.
 	ListDiskUsage(context.Context, *ListDiskUsageRequest) (*ListDiskUsageResponse, error)

@@ -680,19 +680,20 @@ func (x *RequestReply) GetMessage() *Message {
 	return nil
 }
 
-// A reader repeats its request with the `position` of the last response.
+// The start is at most one of `offset`, `time_ms` and `latest`, and otherwise the oldest retained message. A segment that the topic gains
+// later is read from its first message. A reader repeats its request with the `position` of the last response.
 type ReadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	// Absent: the oldest retained message. A segment that the topic gains later is read from its first message.
-	//
-	// Types that are valid to be assigned to Start:
-	//
-	//	*ReadRequest_Position
-	//	*ReadRequest_Offset
-	//	*ReadRequest_TimeMs
-	//	*ReadRequest_Latest
-	Start isReadRequest_Start `protobuf_oneof:"start"`
+	// From a response. It takes the place of the start. Refused with TOPIC_NOT_FOUND if its topic was deleted, even if another one has
+	// the name now.
+	Position []byte `protobuf:"bytes,2,opt,name=position,proto3,oneof" json:"position,omitempty"`
+	// In each segment this offset, or the oldest retained one after it, or the segment's end if that is lower.
+	Offset *uint64 `protobuf:"varint,3,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
+	// The first message published at or after this time; milliseconds since the Unix epoch.
+	TimeMs *uint64 `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3,oneof" json:"time_ms,omitempty"`
+	// The first message published from now on.
+	Latest bool `protobuf:"varint,5,opt,name=latest,proto3" json:"latest,omitempty"`
 	// Only messages for which this condition is true are returned.
 	Filter string `protobuf:"bytes,6,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Below a segment's compaction horizon, only the latest message of each key is returned.
@@ -742,45 +743,30 @@ func (x *ReadRequest) GetTopic() string {
 	return ""
 }
 
-func (x *ReadRequest) GetStart() isReadRequest_Start {
-	if x != nil {
-		return x.Start
-	}
-	return nil
-}
-
 func (x *ReadRequest) GetPosition() []byte {
 	if x != nil {
-		if x, ok := x.Start.(*ReadRequest_Position); ok {
-			return x.Position
-		}
+		return x.Position
 	}
 	return nil
 }
 
 func (x *ReadRequest) GetOffset() uint64 {
-	if x != nil {
-		if x, ok := x.Start.(*ReadRequest_Offset); ok {
-			return x.Offset
-		}
+	if x != nil && x.Offset != nil {
+		return *x.Offset
 	}
 	return 0
 }
 
 func (x *ReadRequest) GetTimeMs() uint64 {
-	if x != nil {
-		if x, ok := x.Start.(*ReadRequest_TimeMs); ok {
-			return x.TimeMs
-		}
+	if x != nil && x.TimeMs != nil {
+		return *x.TimeMs
 	}
 	return 0
 }
 
 func (x *ReadRequest) GetLatest() bool {
 	if x != nil {
-		if x, ok := x.Start.(*ReadRequest_Latest); ok {
-			return x.Latest
-		}
+		return x.Latest
 	}
 	return false
 }
@@ -819,38 +805,6 @@ func (x *ReadRequest) GetWaitMs() uint64 {
 	}
 	return 0
 }
-
-type isReadRequest_Start interface {
-	isReadRequest_Start()
-}
-
-type ReadRequest_Position struct {
-	// From a response. Refused with TOPIC_NOT_FOUND if its topic was deleted, even if another one has the name now.
-	Position []byte `protobuf:"bytes,2,opt,name=position,proto3,oneof"`
-}
-
-type ReadRequest_Offset struct {
-	// In each segment this offset, or the oldest retained one after it, or the segment's end if that is lower.
-	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3,oneof"`
-}
-
-type ReadRequest_TimeMs struct {
-	// The first message published at or after this time; milliseconds since the Unix epoch.
-	TimeMs uint64 `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3,oneof"`
-}
-
-type ReadRequest_Latest struct {
-	// True: the first message published from now on.
-	Latest bool `protobuf:"varint,5,opt,name=latest,proto3,oneof"`
-}
-
-func (*ReadRequest_Position) isReadRequest_Start() {}
-
-func (*ReadRequest_Offset) isReadRequest_Start() {}
-
-func (*ReadRequest_TimeMs) isReadRequest_Start() {}
-
-func (*ReadRequest_Latest) isReadRequest_Start() {}
 
 // Smaller than 4 MiB, the default limit of gRPC clients, unless it has only one message.
 type ReadResponse struct {
@@ -1691,20 +1645,23 @@ const file_geminga_v1_messages_proto_rawDesc = "" +
 	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\x12-\n" +
 	"\x12needs_subscription\x18\x04 \x01(\bR\x11needsSubscription\"=\n" +
 	"\fRequestReply\x12-\n" +
-	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xa7\x02\n" +
+	"\amessage\x18\x01 \x01(\v2\x13.geminga.v1.MessageR\amessage\"\xc9\x02\n" +
 	"\vReadRequest\x12\x14\n" +
-	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
-	"\bposition\x18\x02 \x01(\fH\x00R\bposition\x12\x18\n" +
-	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x12\x19\n" +
-	"\atime_ms\x18\x04 \x01(\x04H\x00R\x06timeMs\x12\x18\n" +
-	"\x06latest\x18\x05 \x01(\bH\x00R\x06latest\x12\x16\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
+	"\bposition\x18\x02 \x01(\fH\x00R\bposition\x88\x01\x01\x12\x1b\n" +
+	"\x06offset\x18\x03 \x01(\x04H\x01R\x06offset\x88\x01\x01\x12\x1c\n" +
+	"\atime_ms\x18\x04 \x01(\x04H\x02R\x06timeMs\x88\x01\x01\x12\x16\n" +
+	"\x06latest\x18\x05 \x01(\bR\x06latest\x12\x16\n" +
 	"\x06filter\x18\x06 \x01(\tR\x06filter\x12\x1c\n" +
 	"\tcompacted\x18\a \x01(\bR\tcompacted\x12\x1a\n" +
 	"\bsegments\x18\b \x03(\rR\bsegments\x12!\n" +
 	"\fmessages_max\x18\t \x01(\rR\vmessagesMax\x12\x17\n" +
 	"\await_ms\x18\n" +
-	" \x01(\x04R\x06waitMsB\a\n" +
-	"\x05start\"v\n" +
+	" \x01(\x04R\x06waitMsB\v\n" +
+	"\t_positionB\t\n" +
+	"\a_offsetB\n" +
+	"\n" +
+	"\b_time_ms\"v\n" +
 	"\fReadResponse\x123\n" +
 	"\bmessages\x18\x01 \x03(\v2\x17.geminga.v1.ReadMessageR\bmessages\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\fR\bposition\x12\x15\n" +
@@ -1854,12 +1811,7 @@ func file_geminga_v1_messages_proto_init() {
 	file_geminga_v1_messages_proto_msgTypes[0].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[1].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[5].OneofWrappers = []any{}
-	file_geminga_v1_messages_proto_msgTypes[8].OneofWrappers = []any{
-		(*ReadRequest_Position)(nil),
-		(*ReadRequest_Offset)(nil),
-		(*ReadRequest_TimeMs)(nil),
-		(*ReadRequest_Latest)(nil),
-	}
+	file_geminga_v1_messages_proto_msgTypes[8].OneofWrappers = []any{}
 	file_geminga_v1_messages_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

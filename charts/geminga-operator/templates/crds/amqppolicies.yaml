@@ -72,7 +72,7 @@ spec:
                   rule: self == oldSelf
               definition:
                 description: >-
-                  RabbitMQ's keys, such as max-length. Limits and TTLs also apply to the messages
+                  RabbitMQ's keys, such as max-length. Limits also apply to the messages
                   that are already queued.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true

@@ -27,10 +27,7 @@ use geminga_proto::{
     },
     names::TopicName,
     reason::Reason,
-    v1::{
-        Delivery, ReadFrom, ReadRequest, ReadResponse, SubscriptionStart, read_from,
-        read_request::Start,
-    },
+    v1::{Delivery, ReadFrom, ReadRequest, ReadResponse, SubscriptionStart, read_from},
 };
 use geminga_subscriptions::AnswerMemory;
 use prost::Message;
@@ -80,6 +77,18 @@ pub(crate) async fn read(
     }
 }
 
+fn start_of(request: &ReadRequest) -> Result<read_from::From, Refusal> {
+    match (request.offset, request.time_ms, request.latest) {
+        (None, None, false) => Ok(EARLIEST),
+        (Some(offset), None, false) => Ok(read_from::From::Offset(offset)),
+        (None, Some(time), false) => Ok(read_from::From::TimeMs(time)),
+        (None, None, true) => Ok(read_from::From::At(SubscriptionStart::Latest.into())),
+        _ => Err(Refusal::request(
+            "a read has one start: set only one of offset, time_ms and latest",
+        )),
+    }
+}
+
 /// One call.
 struct Reading<'a> {
     core: &'a SharedContext,
@@ -112,16 +121,9 @@ impl<'a> Reading<'a> {
         if let Some(highest) = named.last() {
             topic.segment(*highest)?;
         }
-        let mut position = ReadPosition::default();
-        let start = match &request.start {
-            None | Some(Start::Latest(false)) => EARLIEST,
-            Some(Start::Latest(true)) => read_from::From::At(SubscriptionStart::Latest.into()),
-            Some(Start::Offset(offset)) => read_from::From::Offset(*offset),
-            Some(Start::TimeMs(time)) => read_from::From::TimeMs(*time),
-            Some(Start::Position(bytes)) => {
-                position = parse_position(bytes, &topic)?;
-                EARLIEST
-            }
+        let (start, position) = match &request.position {
+            Some(bytes) => (EARLIEST, parse_position(bytes, &topic)?),
+            None => (start_of(request)?, ReadPosition::default()),
         };
         let messages_max = if request.messages_max == 0 { MESSAGES } else { request.messages_max };
         Ok(Self {

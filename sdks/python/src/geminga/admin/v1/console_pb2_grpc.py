@@ -159,7 +159,7 @@ class ConsoleServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DisconnectClient(self, request, context):
-        """Closes one of them. It needs the role admin on the client's `tenant`, and is audited. The client may connect again.
+        """Closes one of them. It needs the role operate on the client's `tenant`, and is audited. The client may connect again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -31,7 +31,7 @@ public final class TopicPosition {
     ReadRequest.Builder asStartOf(ReadRequest.Builder request) {
         if (wire.hasOffset()) return request.setOffset(wire.getOffset());
         if (wire.hasTimeMs()) return request.setTimeMs(wire.getTimeMs());
-        return wire.getAt() == SubscriptionStart.SUBSCRIPTION_START_LATEST ? request.setLatest(true) : request.clearStart();
+        return request.setLatest(wire.getAt() == SubscriptionStart.SUBSCRIPTION_START_LATEST);
     }
 
     @Override
