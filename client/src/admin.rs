@@ -129,7 +129,7 @@ mod transactions;
 mod usage;
 
 pub use cluster::TierWalk;
-pub use letters::DeadLetters;
+pub use letters::{DeadLetterFilter, DeadLetters};
 
 /// # Errors
 /// Every call fails if the server refuses it or cannot be reached.

@@ -83,7 +83,7 @@ pub mod testing;
 mod transaction;
 mod way;
 
-pub use admin::{Admin, DeadLetters, TierWalk};
+pub use admin::{Admin, DeadLetterFilter, DeadLetters, TierWalk};
 pub use builder::{Client, ClientBuilder};
 pub use calls::{Peeked, PeekedRecords, Place, PullBuilder, Pulled};
 pub use codec::Compression;
@@ -94,7 +94,7 @@ pub use damage::Damage;
 pub use error::{Error, Refused};
 pub use geminga_proto::{
     SUBJECT_HEADER,
-    admin::v1::{DeadLetter, DeadLetterFilter},
+    admin::v1::DeadLetter,
     index::PRIORITY_MAX,
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     outputs::OUTPUTS_MAX,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use geminga_proto::{
-    admin::v1::{self as pb, DeadLetter, DeadLetterFilter},
+    admin::v1::{self as pb, DeadLetter},
     names::SubscriptionName,
-    reason::Retry,
+    reason::{Reason, Retry},
 };
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +15,39 @@ use crate::{error::Error, message::topic_name};
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The largest page that the server gives.
 const PAGE_LETTERS: usize = 200;
+
+/// A dead letter matches if it meets every condition that is given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadLetterFilter {
+    /// Its id in the dead-letter topic is one of these, such as `0:7`, or lies in one such as `0:10-19`. From 1 to 1,000 of them.
+    pub ids: Option<Vec<String>>,
+    /// Its key is this text.
+    pub key: Option<String>,
+    /// It has a header of this name, unless this is empty.
+    pub header: String,
+    /// That header has this value.
+    pub header_value: Option<String>,
+    /// Its reason contains this text.
+    pub reason: String,
+    /// It became a dead letter at or after this time, in milliseconds since the Unix epoch.
+    pub since_ms: Option<u64>,
+    /// It became a dead letter before this time.
+    pub until_ms: Option<u64>,
+}
+
+impl DeadLetterFilter {
+    /// A server takes no ids for any id, so an empty list never reaches it.
+    fn into_wire(self) -> Result<pb::DeadLetterFilter, Error> {
+        let Self { ids, key, header, header_value, reason, since_ms, until_ms } = self;
+        if ids.as_ref().is_some_and(Vec::is_empty) {
+            let words =
+                "the filter's list of ids is empty; name at least one, or give None for any id";
+            return Err(Error::refused(Reason::InvalidRequest, words));
+        }
+        let ids = ids.unwrap_or_default();
+        Ok(pb::DeadLetterFilter { ids, key, header, header_value, reason, since_ms, until_ms })
+    }
+}
 
 /// The dead letters of a subscription that were neither replayed nor discarded.
 #[derive(Clone, Debug)]
@@ -41,6 +74,8 @@ impl Admin {
 }
 
 /// # Errors
+/// `INVALID_REQUEST` if the filter's list of ids is empty.
+///
 /// Each page is retried until the client's open timeout. A call that fails may have handled some dead letters, and may be repeated.
 impl DeadLetters {
     /// Only those that match. Default: all.
@@ -52,7 +87,7 @@ impl DeadLetters {
 
     /// At most `max` of them: by segment, the oldest first.
     pub async fn list(&self, max: usize) -> Result<Vec<DeadLetter>, Error> {
-        let (mut all, mut request) = (Vec::new(), self.listing());
+        let (mut all, mut request) = (Vec::new(), self.listing()?);
         while all.len() < max {
             request.page_size = (max - all.len()).min(PAGE_LETTERS) as u32;
             let page = self.retried(|| self.admin.dead_letters(request.clone())).await?;
@@ -68,7 +103,7 @@ impl DeadLetters {
     /// Redelivers them to their subscription, each once, and returns their number.
     pub async fn replay(&self) -> Result<u64, Error> {
         // A server that would ignore the filter refuses this.
-        let probe = pb::ListDeadLettersRequest { page_size: 1, ..self.listing() };
+        let probe = pb::ListDeadLettersRequest { page_size: 1, ..self.listing()? };
         self.retried(|| self.admin.dead_letters(probe.clone())).await?;
         let pb::ListDeadLettersRequest { topic, subscription, filter, .. } = probe;
         let mut request =
@@ -87,7 +122,7 @@ impl DeadLetters {
     /// Removes them without a delivery, and returns their number.
     pub async fn discard(&self) -> Result<u64, Error> {
         let pb::ListDeadLettersRequest { topic, subscription, filter, page_token, .. } =
-            self.listing();
+            self.listing()?;
         let all = filter.is_none();
         let mut request =
             pb::DiscardDeadLettersRequest { topic, subscription, filter, all, page_token };
@@ -102,13 +137,13 @@ impl DeadLetters {
         }
     }
 
-    fn listing(&self) -> pb::ListDeadLettersRequest {
-        pb::ListDeadLettersRequest {
+    fn listing(&self) -> Result<pb::ListDeadLettersRequest, Error> {
+        Ok(pb::ListDeadLettersRequest {
             topic: self.topic.clone(),
             subscription: self.subscription.clone(),
-            filter: self.filter.clone(),
+            filter: self.filter.clone().map(DeadLetterFilter::into_wire).transpose()?,
             ..Default::default()
-        }
+        })
     }
 
     async fn retried<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>

@@ -1,7 +1,7 @@
 //! The administration of dead letters.
 
 use futures::StreamExt;
-use geminga_client::{DeadLetterFilter, Message};
+use geminga_client::{DeadLetterFilter, Message, Reason};
 
 use super::{Tested, billing, listed, server};
 
@@ -23,6 +23,14 @@ pub(super) async fn dead_letters_are_listed_replayed_and_discarded_over_all_page
     let letters = client.admin().dead_letters_of("orders", "billing")?;
     assert!(listed(&letters, COUNT).await?.iter().all(|letter| letter.reason.contains("bad")));
     assert_eq!(letters.list(3).await?.len(), 3);
+
+    let no_id =
+        DeadLetterFilter { ids: Some(Vec::new()), reason: "bad".into(), ..Default::default() };
+    let none = letters.clone().filter(no_id);
+    let refusals = [none.replay().await, none.discard().await];
+    for refusal in refusals {
+        assert_eq!(refusal.expect_err("no id").reason(), Some(Reason::InvalidRequest));
+    }
 
     let seventh = DeadLetterFilter { key: Some("7".into()), ..Default::default() };
     assert_eq!(letters.clone().filter(seventh).replay().await?, 1);
