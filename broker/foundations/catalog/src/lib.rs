@@ -9,7 +9,7 @@
 //! [`MetadataCache`] and [`PolicyCache`] follow the store, and are only hints (MD2). [`feature_level`] says what may be stored.
 
 mod announced;
-mod batch_resets;
+mod batch_notes;
 mod changed_topics;
 mod compaction;
 mod coverage;

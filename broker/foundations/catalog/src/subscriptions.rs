@@ -33,7 +33,7 @@ pub struct Subscription {
     pub queue: QueueSettings,
     /// The TTLs that older messages have in place of the queue's.
     pub earlier_ttls: EarlierTtls,
-    /// See `batch_resets.rs`.
+    /// See `batch_notes.rs`.
     pub batch_resets: Box<[subscription_value::BatchReset]>,
     /// Set and read by the protocol that created it.
     pub attributes: Bytes,
@@ -630,32 +630,6 @@ impl Catalog {
             let same_topic = Compare::ModRevision(keys::topic(topic.id), topic.revision);
             if self.commit(&changed.write_back().when(same_topic)).await? {
                 return Ok(Some(found.coverage));
-            }
-        }
-        Err(contended("the subscription"))
-    }
-
-    /// Adds a library to [`SubscriptionFlags::batch_index_clients`], if the subscription exists.
-    ///
-    /// # Errors
-    /// An error of the metadata store.
-    #[boxed]
-    pub async fn note_batch_index_acks(
-        &self,
-        topic: TopicId,
-        name: &SubscriptionName,
-        library: u32,
-    ) -> Result<(), Refusal> {
-        for _ in 0..TRIES_MAX {
-            let found = self.find_subscription(topic, name).await?;
-            let Some(mut found) =
-                found.filter(|found| found.flags.batch_index_clients & library == 0)
-            else {
-                return Ok(());
-            };
-            found.flags.batch_index_clients |= library;
-            if self.commit(&found.write_back()).await? {
-                return Ok(());
             }
         }
         Err(contended("the subscription"))

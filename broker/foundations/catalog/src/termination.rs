@@ -16,8 +16,12 @@ pub(crate) fn terminated_in(attributes: &KafkaTopic, segments: u32) -> BTreeSet<
     match attributes.annotations.get(ANNOTATION).map(String::as_str) {
         None => BTreeSet::new(),
         Some(ALL) => (0..segments).collect(),
-        Some(listed) => listed.split(',').filter_map(|number| number.parse().ok()).collect(),
+        Some(listed) => numbers(listed).collect(),
     }
+}
+
+fn numbers(listed: &str) -> impl Iterator<Item = u32> {
+    listed.split(',').filter_map(|number| number.parse().ok())
 }
 
 impl Topic {
@@ -27,7 +31,11 @@ impl Topic {
 
     #[must_use]
     pub fn is_terminated(&self, segment: u32) -> bool {
-        self.terminated().contains(&segment)
+        match self.kafka.annotations.get(ANNOTATION).map(String::as_str) {
+            None => false,
+            Some(ALL) => (segment as usize) < self.segments.len(),
+            Some(listed) => numbers(listed).any(|number| number == segment),
+        }
     }
 
     /// Marks one segment, or all.
