@@ -161,22 +161,26 @@ impl Error {
 
 /// The server's last refusal among the attempts of one request. The last attempt often only times out, which would hide the cause.
 #[derive(Debug, Default)]
-pub(crate) struct LastRefusal(Option<String>);
+pub(crate) struct LastRefusal(Option<(Reason, String)>);
 
 impl LastRefusal {
     /// Remembers a refusal that names a cause, and adds the last one to any other error. The error keeps its kind, which says
     /// whether the attempt may have had an effect.
     pub(crate) fn explain(&mut self, error: Error) -> Error {
         match (error.reason(), &self.0) {
-            (None | Some(Reason::DeadlineExceeded | Reason::OutOfSequence), Some(last)) => {
+            (None | Some(Reason::DeadlineExceeded | Reason::OutOfSequence), Some((_, last))) => {
                 error.reworded(|text| format!("{text}; the last refusal was {last}"))
             }
             (None | Some(Reason::DeadlineExceeded | Reason::OutOfSequence), None) => error,
-            _ => {
-                self.0 = Some(error.to_string());
+            (Some(reason), _) => {
+                self.0 = Some((reason, error.to_string()));
                 error
             }
         }
+    }
+
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        self.0.as_ref().map(|(reason, _)| *reason)
     }
 }
 

@@ -191,7 +191,7 @@ impl SegmentStream {
 
     /// `LAYOUT_CHANGED` concerns only the messages that were routed by the old layout. No receipt may follow here to clear it.
     fn forget_old_layout(&mut self) {
-        if self.trouble.as_ref().is_some_and(|text| text.contains(Reason::LayoutChanged.as_str())) {
+        if self.refusal.reason() == Some(Reason::LayoutChanged) {
             self.set_trouble(None);
         }
     }
