@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use geminga_core::{Refusal, Session, Topic};
+use geminga_core::{Refusal, Session, Topic, kafka_acl::ALIAS_PREFIX};
 use geminga_groups::ReadableTopic;
 use geminga_kafka_protocol::{Code, RequestHeader, group, wire::Uuid};
 use geminga_proto::{
@@ -15,7 +15,6 @@ use super::{Kafka, failure::Failure};
 
 /// Some clients reject `~` in names, so `__dlq.orders..billing` is an alias of the dead-letter topic `orders~billing~dlq`. Kafka
 /// reserves names that begin with two underscores; a topic that has such a name is reached by its full name.
-const ALIAS_PREFIX: &str = geminga_core::kafka_acl::ALIAS_PREFIX;
 const ALIAS_TILDE: &str = "..";
 
 /// A client that has logged in, or on whose behalf another broker relays.

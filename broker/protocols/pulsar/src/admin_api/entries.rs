@@ -43,13 +43,16 @@ impl<'a> Log<'a> {
         target: &'a Target,
         subscription: &'a str,
     ) -> Result<Self, HttpError> {
-        Ok(Self {
-            services: asked.services,
-            session: asked.session,
-            topic: &target.topic,
-            segment: target.segment()?,
-            subscription,
-        })
+        Ok(Self::of_segment(asked, &target.topic, target.segment()?, subscription))
+    }
+
+    pub(super) fn of_segment(
+        asked: &Asked<'a>,
+        topic: &'a Topic,
+        segment: u32,
+        subscription: &'a str,
+    ) -> Self {
+        Self { services: asked.services, session: asked.session, topic, segment, subscription }
     }
 
     fn request(&self, from: Option<Place>) -> PeekRequest {

@@ -293,13 +293,7 @@ async fn reset_to_time(
     // The parents of splits come first, and a child that is split off meanwhile is moved too (SP6).
     while let Some(segment) = rest.next() {
         if covers(&subscription, segment) {
-            let log = Log {
-                services: asked.services,
-                session: asked.session,
-                topic,
-                segment,
-                subscription: name,
-            };
+            let log = Log::of_segment(asked, topic, segment, name);
             let found = log.published_from(time_ms).await?;
             let end = found.stable_offset.unwrap_or(found.next_offset);
             let place = Place::Offset(found.located.map_or(end, |entry| entry.base_offset));
@@ -377,13 +371,7 @@ async fn expire(
     let before = Place::TimeMs(asked.core.now_ms().saturating_sub(seconds.saturating_mul(1_000)));
     let name = subscription.name.as_str();
     for segment in partitions(target).into_iter().filter(|at| covers(subscription, *at)) {
-        let log = &Log {
-            services: asked.services,
-            session: asked.session,
-            topic: &target.topic,
-            segment,
-            subscription: name,
-        };
+        let log = &Log::of_segment(asked, &target.topic, segment, name);
         let runs = log.services.inspector.unsettled(log.session, log.topic, segment, name).await?;
         let Some(first) = runs.first().map(|run| run.first) else { continue };
         // The last entry is found first, so that none that is published meanwhile counts as old.

@@ -38,7 +38,7 @@ async fn terminate(
         let message = "a topic can be terminated once every broker is upgraded";
         return Err(refusal(StatusCode::PRECONDITION_FAILED, message));
     }
-    let log = |segment: u32| Log { services, session, topic, segment, subscription: "" };
+    let log = |segment: u32| Log::of_segment(asked, topic, segment, "");
     let first = only.unwrap_or(0);
     // A caller that may not read the answer must not change anything.
     log(first).locate(None).await?;
