@@ -18,6 +18,7 @@ import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** Publishes to one topic. It batches the messages that are sent while a call is in flight, and retries without duplicates, in the order of each key. */
 public final class Producer implements AutoCloseable {
@@ -109,8 +110,8 @@ public final class Producer implements AutoCloseable {
                 Tasks.LOG.log(WARNING, "sends to " + topic + " are not compressed until the cluster is at feature level 18");
             }
             var memory = new Semaphore(options.memoryBytes(), true);
-            var producer = new Producer(client, request.setLayoutEpoch(opened.getLayoutEpoch()).build(), options, memory, compression, client.metrics().send(topic));
-            producer.takesCompressed = opened.getTakesCompressed();
+            var producer = new Producer(client, request.setLayoutEpoch(opened.getLayoutEpoch()).build(), options, memory, compression,
+                    new AtomicBoolean(opened.getTakesCompressed()), client.metrics().send(topic));
             producer.endObservation = client.metrics().observeBuffer(topic, memory, options.memoryBytes());
             return client.adopt(producer, Producer::close);
         }
@@ -127,6 +128,8 @@ public final class Producer implements AutoCloseable {
     private final Options options;
     private final Semaphore memory;
     private final BatchCompression compression;
+    /** As in the last response to this producer, or to one of its transactions. */
+    private final AtomicBoolean takesCompressed;
     private final Metrics.Operation sending;
     private final SendQueue queue;
     private final UnobservedFailures unobserved;
@@ -134,16 +137,16 @@ public final class Producer implements AutoCloseable {
     private boolean isSending;
     private boolean isClosed;
     private int failures;
-    /** As in the last response. */
-    private volatile boolean takesCompressed;
     private volatile Runnable endObservation = () -> {};
 
-    private Producer(Client client, SendRequest template, Options options, Semaphore memory, BatchCompression compression, Metrics.Operation sending) {
+    private Producer(Client client, SendRequest template, Options options, Semaphore memory, BatchCompression compression, AtomicBoolean takesCompressed,
+            Metrics.Operation sending) {
         this.client = client;
         this.template = template;
         this.options = options;
         this.memory = memory;
         this.compression = compression;
+        this.takesCompressed = takesCompressed;
         this.sending = sending;
         queue = new SendQueue(template);
         unobserved = new UnobservedFailures(template.getTopic());
@@ -155,9 +158,7 @@ public final class Producer implements AutoCloseable {
         if (template.getFirstSequence() != 0) {
             throw new Refused(Reason.INVALID_REQUEST, "a producer with a name cannot send in a transaction: use one without a name");
         }
-        var own = new Producer(client, SendRequest.newBuilder().setTopic(template.getTopic()).setTxn(txn).build(), options, memory, compression, sending);
-        own.takesCompressed = takesCompressed;
-        return own;
+        return new Producer(client, SendRequest.newBuilder().setTopic(template.getTopic()).setTxn(txn).build(), options, memory, compression, takesCompressed, sending);
     }
 
     /** Sends a message, and waits until it is stored. An interrupt does not withdraw it. */
@@ -267,7 +268,7 @@ public final class Producer implements AutoCloseable {
                 else onAnswer(null, error);
             });
         } else if (request != null) {
-            call(takesCompressed ? compression.applied(request) : request, timeoutMs);
+            call(takesCompressed.get() ? compression.applied(request) : request, timeoutMs);
         }
         report();
     }
@@ -276,10 +277,10 @@ public final class Producer implements AutoCloseable {
         CompletableFuture<SendResponse> answer = client.connection.once(MessagesGrpc.getSendMethod(), request, timeoutMs);
         sending.time(answer);
         answer.whenComplete((response, error) -> {
-            if (error == null) takesCompressed = response.getTakesCompressed();
+            if (error == null) takesCompressed.set(response.getTakesCompressed());
             // After a switch to an older cluster, such a call has stored nothing.
             if (request.hasCompressed() && (error == null ? response.getReceiptsCount() == 0 : Errors.isTooOld(Tasks.cause(error)))) {
-                takesCompressed = false;
+                takesCompressed.set(false);
                 attempt();
             } else {
                 onAnswer(response, error);
