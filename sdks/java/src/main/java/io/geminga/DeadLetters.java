@@ -10,10 +10,11 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
+import java.util.function.Predicate;
 
 /**
- * The dead letters of a subscription that were neither replayed nor discarded. It is immutable: each condition returns a narrower selection. A call that fails
- * may have handled some of them, and may be repeated.
+ * The dead letters of a subscription that were neither replayed nor discarded. It is immutable: each condition returns a narrower selection, and may be given
+ * once. A call that fails may have handled some of them, and may be repeated.
  */
 public final class DeadLetters {
     /** The largest page that the server gives. */
@@ -58,32 +59,32 @@ public final class DeadLetters {
     public DeadLetters withIds(Collection<String> ids) {
         // None would select all.
         Arguments.within("the number of ids", ids.size(), 1, 1_000);
-        return with(filter().clearIds().addAllIds(ids));
+        return with(filter("withIds", it -> it.getIdsCount() > 0).addAllIds(ids));
     }
 
     /** Selects those with this key. */
     public DeadLetters withKey(String key) {
-        return with(filter().setKey(key));
+        return with(filter("withKey", DeadLetterFilter::hasKey).setKey(key));
     }
 
     /** Selects those with this header. */
     public DeadLetters withHeader(String name, String value) {
-        return with(filter().setHeader(text("name", name)).setHeaderValue(value));
+        return with(filter("withHeader", DeadLetterFilter::hasHeaderValue).setHeader(text("name", name)).setHeaderValue(value));
     }
 
     /** Selects those whose reason contains this text. */
     public DeadLetters withReason(String part) {
-        return with(filter().setReason(text("part", part)));
+        return with(filter("withReason", it -> !it.getReason().isEmpty()).setReason(text("part", part)));
     }
 
     /** Selects those that became dead letters at or after this time. */
     public DeadLetters since(Instant time) {
-        return with(filter().setSinceMs(Arguments.epochMillis("since", time)));
+        return with(filter("since", DeadLetterFilter::hasSinceMs).setSinceMs(Arguments.epochMillis("since", time)));
     }
 
     /** Selects those that became dead letters before this time. */
     public DeadLetters until(Instant time) {
-        return with(filter().setUntilMs(Arguments.epochMillis("until", time)));
+        return with(filter("until", DeadLetterFilter::hasUntilMs).setUntilMs(Arguments.epochMillis("until", time)));
     }
 
     /** Returns at most {@code max} of them: by segment, the oldest first. */
@@ -131,7 +132,11 @@ public final class DeadLetters {
         return value;
     }
 
-    private DeadLetterFilter.Builder filter() {
+    /** A second condition of a kind would replace the first, so a discard would take letters that the first leaves out. */
+    private DeadLetterFilter.Builder filter(String condition, Predicate<DeadLetterFilter> isGiven) {
+        if (isGiven.test(selection.getFilter())) {
+            throw new IllegalStateException("the selection has " + condition + " already: give each condition once, or list the letters and choose their ids");
+        }
         return selection.getFilter().toBuilder();
     }
 
