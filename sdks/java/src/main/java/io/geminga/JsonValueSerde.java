@@ -1,5 +1,6 @@
 package io.geminga;
 
+import com.github.victools.jsonschema.generator.FieldScope;
 import com.github.victools.jsonschema.generator.Option;
 import com.github.victools.jsonschema.generator.OptionPreset;
 import com.github.victools.jsonschema.generator.SchemaGenerator;
@@ -11,6 +12,7 @@ import java.util.List;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectReader;
 import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.introspect.BeanPropertyDefinition;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
@@ -35,9 +37,9 @@ public final class JsonValueSerde<T> implements ValueSerde<T> {
         return of(type, JsonMapper.shared());
     }
 
-    /** Returns a serde with this mapper. The schema follows the type and its annotations, and not the mapper's settings, such as a naming strategy. */
+    /** Returns a serde with this mapper. The schema follows the type and its annotations, and has the names that the mapper gives to the fields. */
     public static <T> ValueSerde<T> of(Class<T> type, ObjectMapper mapper) {
-        return of(type, mapper, SchemaSource.json(schemaOf(type)));
+        return of(type, mapper, SchemaSource.json(schemaOf(type, mapper)));
     }
 
     /** Returns a serde that registers this JSON Schema instead of a generated one. */
@@ -45,16 +47,26 @@ public final class JsonValueSerde<T> implements ValueSerde<T> {
         return new JsonValueSerde<>(type, mapper, schema);
     }
 
-    private static String schemaOf(Class<?> type) {
+    private static String schemaOf(Class<?> type, ObjectMapper mapper) {
         var config = new SchemaGeneratorConfigBuilder(SchemaVersion.DRAFT_2020_12, OptionPreset.PLAIN_JSON)
-                .with(Option.NULLABLE_FIELDS_BY_DEFAULT, Option.MAP_VALUES_AS_ADDITIONAL_PROPERTIES)
-                .with(new JacksonSchemaModule(JacksonOption.RESPECT_JSONPROPERTY_REQUIRED, JacksonOption.FLATTENED_ENUMS_FROM_JSONVALUE,
-                        JacksonOption.FLATTENED_ENUMS_FROM_JSONPROPERTY));
+                .with(Option.NULLABLE_FIELDS_BY_DEFAULT, Option.MAP_VALUES_AS_ADDITIONAL_PROPERTIES);
+        // The first resolver decides, and the module's knows only annotations.
+        config.forFields().withPropertyNameOverrideResolver(field -> writtenName(field, mapper));
+        config.with(new JacksonSchemaModule(JacksonOption.RESPECT_JSONPROPERTY_REQUIRED, JacksonOption.FLATTENED_ENUMS_FROM_JSONVALUE,
+                JacksonOption.FLATTENED_ENUMS_FROM_JSONPROPERTY));
         config.forFields().withRequiredCheck(field -> field.getDeclaredType().isPrimitive());
         // Jackson writes bytes as base64.
         config.forFields().withTargetTypeOverridesResolver(field ->
                 field.getType().getErasedType() == byte[].class ? List.of(field.getContext().resolve(String.class)) : null);
         return new SchemaGenerator(config.build()).generateSchema(type).toString();
+    }
+
+    /** Returns null if the mapper does not know the field. */
+    private static String writtenName(FieldScope field, ObjectMapper mapper) {
+        var owner = mapper.constructType(field.getDeclarationDetails().getSchemaTargetType().getErasedType());
+        var classes = mapper.serializationConfig().classIntrospectorInstance();
+        return classes.introspectForSerialization(owner, classes.introspectClassAnnotations(owner)).findProperties().stream()
+                .filter(property -> property.getInternalName().equals(field.getDeclaredName())).map(BeanPropertyDefinition::getName).findFirst().orElse(null);
     }
 
     @Override

@@ -57,8 +57,7 @@ final class Serdes {
     }
 
     private ValueSerde<Object> json(Class<?> type) {
-        if (mapper.serializationConfig().getPropertyNamingStrategy() == null) return erased(JsonValueSerde.of(type, mapper));
-        return erased(JsonValueSerde.of(type, mapper, RenamedSchema.of(type, mapper.serializationConfig())));
+        return erased(JsonValueSerde.of(type, mapper));
     }
 
     @SuppressWarnings("unchecked")
