@@ -17,7 +17,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Predicate;
@@ -107,8 +106,8 @@ public final class Client implements AutoCloseable {
     final long openTimeoutMs;
     final Map<List<String>, Transaction.Identity> identities = new ConcurrentHashMap<>();
     final HeldSchemas heldSchemas;
-    /** The settles of pulled messages that have no answer yet. */
-    final Set<CompletableFuture<?>> settles = ConcurrentHashMap.newKeySet();
+    /** The settles of pulled messages that have no answer yet, by a token of each. */
+    final Map<Object, CompletableFuture<?>> settles = new ConcurrentHashMap<>();
     private final Map<String, Schemas> registries = new ConcurrentHashMap<>();
     /** Null: the global one. */
     private final MeterProvider meterProvider;
@@ -253,7 +252,7 @@ public final class Client implements AutoCloseable {
         closeAll(Worker.class, errors);
         isClosed = true;
         List.of(Worker.class, Transaction.class, Producer.class, Consumer.class, TopicReader.class, HalfProducer.class).forEach(kind -> closeAll(kind, errors));
-        settles.forEach(Tasks::finish);
+        settles.values().forEach(Tasks::finish);
         connection.close();
         forRequests.close();
         if (errors.isEmpty()) return;

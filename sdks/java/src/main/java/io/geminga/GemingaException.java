@@ -6,6 +6,7 @@ import java.util.Map;
 /** A failed call. The subclass gives its outcome. */
 @SuppressWarnings("serial")
 public abstract sealed class GemingaException extends RuntimeException {
+    /** Whether the call may be repeated. */
     private final Retry retry;
 
     private GemingaException(String message, Retry retry, Throwable cause) {
@@ -34,8 +35,11 @@ public abstract sealed class GemingaException extends RuntimeException {
 
     /** The server refused the call, or the SDK did in its place. */
     public static sealed class Refused extends GemingaException {
+        /** The cause of the refusal. */
         private final Reason reason;
+        /** The facts that the server gave with it. */
         private final Map<String, String> details;
+        /** The pause that the server asks for. */
         private final Duration retryAfter;
 
         Refused(Reason reason, String message) {

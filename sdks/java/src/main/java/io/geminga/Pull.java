@@ -97,9 +97,10 @@ public final class Pull {
             // Apart from the application's future, whose callbacks and cancellation must not affect closing.
             var ended = new CompletableFuture<Void>();
             var result = new CompletableFuture<Void>();
-            client.settles.add(ended);
+            var token = new Object();
+            client.settles.put(token, ended);
             answer.whenComplete((ok, error) -> {
-                client.settles.remove(ended);
+                client.settles.remove(token);
                 ended.complete(null);
                 if (error == null) {
                     result.complete(null);

@@ -114,7 +114,7 @@ public final class Typed<T> {
                 Tasks.LOG.log(WARNING, "messages of " + topic + " wait for their schema, which the registry does not give: " + error.getMessage());
                 // All of them, so that none overtakes another.
                 messages.forEach(one -> one.giveBack(ASK_AGAIN_AFTER));
-                return List.of();
+                return new ArrayList<>();
             }
         }
         reasons.forEach(Received::reject);

@@ -11,7 +11,6 @@ import geminga.v1.SubscriberOuterClass.PeekRequest;
 import io.geminga.GemingaException.Closed;
 import io.geminga.GemingaException.Refused;
 import io.geminga.Subscription.Start;
-import io.geminga.Subscription.Type;
 import io.opentelemetry.api.common.AttributeKey;
 import io.opentelemetry.sdk.metrics.SdkMeterProvider;
 import io.opentelemetry.sdk.metrics.data.HistogramPointData;
@@ -111,7 +110,7 @@ class CapabilitiesTest extends WithServer {
     @Test
     void aCumulativeAcceptEndsTheEarlierMessagesOfAnOrderedSubscriptionOnly() throws Exception {
         publish("a", "b", "c");
-        var ordered = client.subscription(topic, "ordered").create(Type.EXCLUSIVE, Start.EARLIEST).consumer();
+        var ordered = client.subscription(topic, "ordered").create(Subscription.Type.EXCLUSIVE, Start.EARLIEST).consumer();
         List<Received> three = List.of(ordered.receive(), ordered.receive(), ordered.receive());
         three.get(1).acceptUpTo().get();
         assertEquals(1, client.admin().backlog(topic, "ordered"));
@@ -139,11 +138,11 @@ class CapabilitiesTest extends WithServer {
     void anUpdateKeepsTheSettingsThatItDoesNotName() throws Exception {
         GemingaAdmin admin = client.admin();
         assertEquals(admin.createTopic(topic, 2, GemingaAdmin.Partitioner.KAFKA), admin.describeTopic(topic));
-        var first = SubscriptionSettings.builder().type(Type.parse("key-shared")).attemptsMax(3).ttl(Duration.ofHours(1)).backlogMaxMessages(9L);
+        var first = SubscriptionSettings.builder().type(Subscription.Type.parse("key-shared")).attemptsMax(3).ttl(Duration.ofHours(1)).backlogMaxMessages(9L);
         admin.createSubscription(topic, "s", first.build(), Start.EARLIEST);
         admin.updateSubscription(topic, "s", SubscriptionSettings.builder().attemptsMax(5).ttl(null).build());
         SubscriptionSettings stored = admin.listSubscriptions(topic).getFirst().settings();
-        assertEquals(List.of(Type.KEY_SHARED, 5, Optional.empty(), 9L), List.of(stored.type(), stored.attemptsMax(), stored.ttl(), stored.backlogMaxMessages().getAsLong()));
+        assertEquals(List.of(Subscription.Type.KEY_SHARED, 5, Optional.empty(), 9L), List.of(stored.type(), stored.attemptsMax(), stored.ttl(), stored.backlogMaxMessages().getAsLong()));
         admin.deleteSubscription(topic, "s");
         assertTrue(assertThrows(Refused.class, () -> admin.describeSubscription(topic, "s")).is(Reason.SUBSCRIPTION_NOT_FOUND));
     }
@@ -176,7 +175,7 @@ class CapabilitiesTest extends WithServer {
             producer.send(Message.of("a"));
             assertThrows(Refused.class, () -> producer.send(Message.of(new byte[6 << 20])));
             var handled = new CompletableFuture<Void>();
-            try (var _ = measured.subscription(topic, "s").create(Type.SHARED, Start.EARLIEST).run(message -> handled.complete(null))) {
+            try (var _ = measured.subscription(topic, "s").create(Subscription.Type.SHARED, Start.EARLIEST).run(message -> handled.complete(null))) {
                 handled.get();
             }
             var values = new HashMap<String, Long>();

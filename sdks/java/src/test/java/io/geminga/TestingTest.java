@@ -31,7 +31,7 @@ class TestingTest {
 
     @Test
     void aRegistryThatDoesNotAnswerIsNoFaultOfTheValue() throws Exception {
-        try (var silent = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
+        try (var silent = new ServerSocket(0, 1, InetAddress.ofLiteral("127.0.0.1"));
                 var client = Client.builder("127.0.0.1:" + silent.getLocalPort()).openTimeout(Duration.ofMillis(1)).build()) {
             var batch = List.of(Testing.received(Message.of("not JSON")), Testing.received(Message.of(new byte[] {0, 0, 0, 0, 1})));
             client.typed("orders", ValueSerde.json(Order.class)).batchHandler(values -> fail("the handler is called")).handle(batch);
