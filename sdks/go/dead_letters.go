@@ -105,10 +105,15 @@ func deadLetterOf(letter *adminv1.DeadLetter) *DeadLetter {
 
 // ReplayDeadLetters redelivers dead letters to their subscription, each once, and returns their number. Each page is retried until the
 // client's open timeout. A call that fails may have replayed some, and may be repeated.
+//
+// A filter without a condition is refused: pass nil to replay all.
 func (a Admin) ReplayDeadLetters(ctx context.Context, topic, subscription string, filter *DeadLetterFilter) (replayed uint64, _ error) {
 	topic, err := subscriptionOf(topic, subscription)
 	if err != nil || filter.selectsNone() {
 		return 0, err
+	}
+	if filter != nil && proto.Size(filter.frame()) == 0 { // such as a slice of ids to which nothing was appended
+		return 0, refusal(ReasonInvalidRequest, "the filter has no condition: set one, or pass nil to replay all dead letters")
 	}
 	if _, err := a.DeadLetters(ctx, topic, subscription, 1, filter); err != nil { // a server that would ignore the filter refuses this
 		return 0, err

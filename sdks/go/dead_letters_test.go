@@ -32,9 +32,11 @@ func TestDeadLettersAreListedOverPagesReplayedAndDiscarded(t *testing.T) {
 
 	none := &geminga.DeadLetterFilter{IDs: []geminga.ID{}}
 	want(t, must(admin.ReplayDeadLetters(ctx, "t", "s", none))+must(admin.DiscardDeadLetters(ctx, "t", "s", none)), 0)
+	_, err := admin.ReplayDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{IDs: nil})
+	wantError(t, err, geminga.ReasonInvalidRequest)
 	want(t, must(admin.ReplayDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{IDs: []geminga.ID{letter.ID}})), 1)
 	want(t, string(must(consumer.Receive(ctx)).Value), "7")
-	_, err := admin.DiscardDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{})
+	_, err = admin.DiscardDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{})
 	wantError(t, err, geminga.ReasonInvalidRequest)
 	want(t, must(admin.DiscardDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{Key: new("8")})), 1)
 	want(t, must(admin.DiscardDeadLetters(ctx, "t", "s", nil)), count-2)
