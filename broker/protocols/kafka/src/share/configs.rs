@@ -74,7 +74,7 @@ impl Group<'_> {
         Settings::of(&stored).map_err(invalid)
     }
 
-    /// As stored, with the values that its first subscription has now. It reads uncommitted records if all of them do.
+    /// As stored, with the values that its first subscription has now. It reads uncommitted records if any of them does.
     async fn configs(&self, queues: &[Queue]) -> Result<GroupConfig, Failure> {
         let groups = &self.client.kafka.services.groups;
         let mut configs = groups.group_config(&self.client.session, &self.key.0, self.id()).await?;
@@ -88,7 +88,7 @@ impl Group<'_> {
             ] {
                 configs.extend((is != u64::from(was)).then(|| (name.to_owned(), is.to_string())));
             }
-            let reads_uncommitted = queues.iter().all(|queue| queue.1.reads_uncommitted());
+            let reads_uncommitted = queues.iter().any(|queue| queue.1.reads_uncommitted());
             if reads_uncommitted != stored.reads_uncommitted {
                 configs.insert(ISOLATION.to_owned(), level(reads_uncommitted).to_owned());
             }

@@ -122,10 +122,19 @@ async fn an_older_subscription_follows_the_level_only_after_read_committed_was_s
     remove_older_broker(&cluster).await;
     eventually("the level rises", async || cluster.broker().access().handle().feature_level() > 17)
         .await;
-    for (set, shown) in
-        [(UNCOMMITTED, COMMITTED), (COMMITTED, COMMITTED), (UNCOMMITTED, UNCOMMITTED)]
-    {
+    assert_eq!(wire.configure_share_group(&[UNCOMMITTED]).await, Code::NONE);
+    assert_eq!(shown_level(&mut wire).await, COMMITTED.1);
+
+    assert_eq!(wire.create("newer", 1, &[]).await, Code::NONE);
+    let subscribed_topic_names = Some(vec!["newer".into()]);
+    let joined = wire.ask(ShareGroupHeartbeatRequest { subscribed_topic_names, ..beat("n", 0) });
+    assert_eq!(joined.await.error_code, Code::NONE);
+    eventually("the group shows the level of its new subscription", async || {
+        shown_level(&mut Wire::to(cluster.broker()).await).await == UNCOMMITTED.1
+    })
+    .await;
+    for set in [COMMITTED, UNCOMMITTED] {
         assert_eq!(wire.configure_share_group(&[set]).await, Code::NONE);
-        assert_eq!(shown_level(&mut wire).await, shown.1);
+        assert_eq!(shown_level(&mut wire).await, set.1);
     }
 }
