@@ -127,6 +127,19 @@ impl CoreAccess {
         self.0.shared.authorizer.check_denials(caller.0, action, scopes)
     }
 
+    /// As [`Self::check_denials`], on every topic of a namespace.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is audited.
+    pub fn check_denials_in(
+        &self,
+        caller: ExtensionCaller<'_>,
+        action: Action,
+        namespace: &NamespaceName,
+    ) -> Result<(), Refusal> {
+        self.0.shared.authorizer.check_denials_in(caller.0, action, namespace)
+    }
+
     /// Whether a DENY entry refuses a permission, or would if grants were enforced. Nothing is counted or audited.
     #[must_use]
     pub fn denies(&self, caller: ExtensionCaller<'_>, (action, scope): &(Action, Scope)) -> bool {

@@ -179,6 +179,9 @@ pub(crate) async fn choose_queues(
                 false => Arc::new(delay_topics::named(namespace, topic)),
             });
         }
+        let publisher = declarer.as_ref().filter(|_| !waits_in.is_empty());
+        let publisher = publisher.map(|it| shared.core.names_of(it.caller())).unwrap_or_default();
+        let copies = Copies { publisher, ..copies };
         let record_of = |message: &AmqpMessage| {
             let mut record = message.record(&copies);
             record.value.take_if(|_| is_null);

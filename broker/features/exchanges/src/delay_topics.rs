@@ -8,7 +8,7 @@ use std::{
 
 use geminga_core::{
     DelayOwner, Refusal, Topic,
-    extension::{OutgoingDeadLetter, RoutedDeadLetter, RoutedLetters},
+    extension::{DeadLetterIdentity, OutgoingDeadLetter, RoutedDeadLetter, RoutedLetters},
 };
 use geminga_proto::{
     ids::TopicId,
@@ -22,8 +22,8 @@ use tokio::time::{sleep, timeout};
 use crate::{
     context::{SharedContext, read, read_under},
     hops,
-    queues::unlisted,
-    record::AmqpMessage,
+    queues::{check_denials, unlisted},
+    record::{AmqpMessage, Copies},
     replica::{Lease, outdated},
     routing::DelayTopic,
     topology::{Destination, Topology},
@@ -89,11 +89,25 @@ fn without_past_delay(schedule: Schedule, now_ms: u64) -> Schedule {
     Schedule { deliver_at_ms, ..schedule }
 }
 
+/// A message may have got these queues after its publish, so its publisher's DENY entries are checked again.
+fn check_publisher(
+    shared: &SharedContext,
+    copies: &Copies,
+    queues: &[Arc<Destination>],
+) -> Result<(), Refusal> {
+    // Only a client that writes to the delay topic itself can store an invalid name, and no entry denies that client.
+    let Ok(Some(publisher)) = DeadLetterIdentity::of_names(&copies.publisher) else {
+        return Ok(());
+    };
+    check_denials(shared, publisher.caller(), queues)
+        .map_err(|refusal| Refusal::new(Reason::PermissionDenied, refusal.message))
+}
+
 /// The copies of due messages for each queue, and the number of those that reach none. One whose step to an alternate exchange is
-/// refused goes to the exchange's second delay topic, which is created if the copies `are_stored`.
+/// refused, or whose publisher is denied a queue, goes to the exchange's second delay topic. That is created if the copies `are_stored`.
 ///
 /// # Errors
-/// PERMISSION_DENIED for such a step from that topic; METADATA_UNAVAILABLE; a limit of the namespace or the tenant.
+/// PERMISSION_DENIED for such a message in that topic; METADATA_UNAVAILABLE; a limit of the namespace or the tenant.
 #[boxed]
 pub(crate) async fn route_due(
     shared: &SharedContext,
@@ -117,13 +131,15 @@ pub(crate) async fn route_due(
     })
     .await?;
     let mut has_detour = false;
-    for (one, (route, priority)) in due.into_iter().zip(ways) {
-        let OutgoingDeadLetter { number, record, schedule, .. } = one;
+    for ((one, (message, copies)), (route, priority)) in due.into_iter().zip(messages).zip(ways) {
+        let OutgoingDeadLetter { number, mut record, schedule, .. } = one;
         if route.queues.is_empty() && lease == Lease::Brokers {
             return Err(outdated());
         }
         let schedule = without_past_delay(schedule, now_ms);
-        if let Err(refusal) = hops::check(shared, None, namespace, &route.hops) {
+        let checked = hops::check(shared, None, namespace, &route.hops)
+            .and_then(|()| check_publisher(shared, &copies, &route.queues));
+        if let Err(refusal) = checked {
             let id = id.filter(|_| !were_refused && refusal.reason == Reason::PermissionDenied);
             let Some(id) = id else { return Err(refusal) };
             let to = DelayTopic { exchange: exchange.to_owned(), id }.name_of_refused(namespace);
@@ -135,6 +151,7 @@ pub(crate) async fn route_due(
             continue;
         }
         dropped += u64::from(route.queues.is_empty());
+        message.forget_publisher(copies, &mut record);
         for to in &route.queues {
             let schedule = Schedule { priority: to.priority_of(priority), ..schedule };
             let copy = RoutedDeadLetter { number, record: record.clone(), schedule };

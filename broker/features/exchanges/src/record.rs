@@ -3,7 +3,7 @@
 //! The body is the value and the routing key the subject. Scalar properties and headers are text headers, for filters and for other
 //! protocols. AMQP clients get the message back from one binary header, which has it exactly:
 //! ```text
-//! geminga-amqp = 1 | exchange | routing key | table with CC, BCC and the queues that it has passed | property flags and values
+//! geminga-amqp = 1 | exchange | routing key | table with CC, BCC, the passed queues and the publisher | property flags and values
 //! ```
 
 use std::collections::BTreeSet;
@@ -33,6 +33,7 @@ const PERSISTENT: u8 = 2;
 const CC: &str = "CC";
 const BCC: &str = "BCC";
 const PASSED: &str = "passed";
+const PUBLISHER: &str = "publisher";
 
 /// The properties that are text headers of a record, by the names of those headers.
 macro_rules! text_properties {
@@ -75,6 +76,8 @@ pub(crate) struct Copies {
     pub bcc: Vec<String>,
     /// The queues in which it has died since a client last published or rejected it. It is not routed to them again.
     pub passed: Vec<String>,
+    /// The principal that sent it into a delay topic, and its groups. Their DENY entries apply when it is due.
+    pub publisher: Vec<String>,
 }
 
 impl Copies {
@@ -83,19 +86,24 @@ impl Copies {
     /// # Errors
     /// INVALID_REQUEST if one of them is no array.
     pub(crate) fn of(headers: Option<&Table>) -> Result<Self, Refusal> {
-        Ok(Self { cc: names_in(headers, CC)?, bcc: names_in(headers, BCC)?, passed: Vec::new() })
+        Ok(Self { cc: names_in(headers, CC)?, bcc: names_in(headers, BCC)?, ..Self::default() })
     }
 
     fn of_stored(table: &Table) -> Self {
-        let [cc, bcc, passed] =
-            [CC, BCC, PASSED].map(|name| names_in(Some(table), name).unwrap_or_default());
-        Self { cc, bcc, passed }
+        let [cc, bcc, passed, publisher] = [CC, BCC, PASSED, PUBLISHER]
+            .map(|name| names_in(Some(table), name).unwrap_or_default());
+        Self { cc, bcc, passed, publisher }
     }
 
     fn table(&self) -> Table {
-        let lists = [(CC, &self.cc), (BCC, &self.bcc), (PASSED, &self.passed)]
-            .into_iter()
-            .filter(|list| !list.1.is_empty());
+        let lists = [
+            (CC, &self.cc),
+            (BCC, &self.bcc),
+            (PASSED, &self.passed),
+            (PUBLISHER, &self.publisher),
+        ]
+        .into_iter()
+        .filter(|list| !list.1.is_empty());
         let array = |keys: &[String]| {
             FieldValue::Array(keys.iter().map(|key| FieldValue::text(key)).collect())
         };
@@ -158,6 +166,15 @@ impl AmqpMessage {
             .more_headers
             .push(Header { name: ENVELOPE_HEADER.to_owned(), value: envelope.into() });
         record
+    }
+
+    /// Takes the publisher out of this message's record, so that the readers of a queue do not see its name.
+    pub(crate) fn forget_publisher(&self, copies: Copies, record: &mut Record) {
+        if !copies.publisher.is_empty() {
+            let mut without = self.record(&Copies { publisher: Vec::new(), ..copies });
+            record.more_headers.retain(|header| header.name != ENVELOPE_HEADER);
+            record.more_headers.extend(without.more_headers.pop());
+        }
     }
 
     /// The message in a record of this queue, whoever published it. A record of another protocol is taken as published to the default

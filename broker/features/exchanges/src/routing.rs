@@ -36,7 +36,7 @@ pub(crate) struct DelayTopic {
 
 impl DelayTopic {
     pub(crate) const ENDING: &str = "~delayed";
-    /// Of the second one, in which due messages wait while a step to an alternate exchange is refused.
+    /// Of the second one, in which due messages wait while a step to an alternate exchange is refused, or their publisher is denied.
     pub(crate) const ENDING_OF_REFUSED: &str = "~refused";
 
     /// None unless the exchange routes messages when they are due.

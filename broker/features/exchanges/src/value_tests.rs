@@ -78,7 +78,7 @@ proptest! {
         (exchange, routing_key, body) in (name(), name(), bytes()),
         (cc, bcc, passed) in (vec(name(), 0..3), vec(name(), 0..3), vec(name(), 0..3)),
     ) {
-        let (message, copies) = (AmqpMessage { exchange, routing_key, properties, body }, Copies { cc, bcc, passed });
+        let (message, copies) = (AmqpMessage { exchange, routing_key, properties, body }, Copies { cc, bcc, passed, publisher: Vec::new() });
         let record = Record::decode(&message.record(&copies).encode_to_vec()[..]).expect("a record");
         let delivered = AmqpDelivery::of(record.clone(), "q");
         prop_assert_eq!(AmqpProperties::decode(delivered.properties), Ok(message.properties.clone()));
@@ -218,7 +218,7 @@ fn deaths_are_counted_by_queue_and_reason_and_only_a_reject_breaks_a_cycle() {
         properties,
         body: Bytes::new(),
     };
-    let mut copies = Copies { cc: vec!["c".into()], bcc: vec!["b".into()], passed: Vec::new() };
+    let mut copies = Copies { cc: vec!["c".into()], bcc: vec!["b".into()], ..Copies::default() };
     for (queue, reason, passed) in
         [("wait", "expired", 1), ("work", "rejected", 0), ("wait", "expired", 1)]
     {

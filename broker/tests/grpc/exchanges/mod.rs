@@ -3,6 +3,7 @@
 mod admin;
 mod brokers;
 mod delays;
+mod denials;
 mod large;
 mod letters;
 mod lifetimes;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-async fn user(cluster: &Cluster, name: &str, grants: &[&str]) -> VirtualHost {
+pub(super) async fn user(cluster: &Cluster, name: &str, grants: &[&str]) -> VirtualHost {
     let token = Secret::new(cluster.user(name, grants).await);
     log_in(cluster.broker(), ClientCredentials::Token(token)).await.expect("opened")
 }

@@ -22,21 +22,21 @@ const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const TRANSACTIONAL_ID: i8 = 5;
 const ALL: i8 = 2;
-const READ: i8 = 3;
-const WRITE: i8 = 4;
+pub(crate) const READ: i8 = 3;
+pub(crate) const WRITE: i8 = 4;
 const DESCRIBE: i8 = 8;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 const SECRET: &str = "public/default/secret";
 const OPEN: &str = "public/default/open";
 
-fn configure(config: &mut BrokerConfig) {
+pub(crate) fn configure(config: &mut BrokerConfig) {
     on(config);
     listens(config);
     crate::amqp::listens(config);
 }
 
-async fn admin(cluster: &Cluster) -> Wire {
+pub(crate) async fn admin(cluster: &Cluster) -> Wire {
     let token = cluster.user("admin", &["admin public/default"]).await;
     logged_in(cluster.broker(), "admin", &token).await.expect("let in")
 }
@@ -55,8 +55,13 @@ async fn add(wire: &mut Wire, principal: &str, entry: (i8, i8, i8, &str)) -> Cod
     wire.ask(CreateAclsRequest { creations }).await.results[0].error_code
 }
 
+/// Denies the user `app` an operation on a topic.
+pub(crate) async fn deny(wire: &mut Wire, operation: i8, topic: &str) {
+    assert_eq!(add(wire, "User:app", (DENY, operation, TOPIC, topic)).await, Code::NONE);
+}
+
 /// The number of deleted entries.
-async fn delete_denials(wire: &mut Wire) -> usize {
+pub(crate) async fn delete_denials(wire: &mut Wire) -> usize {
     let filters = vec![AclFilter {
         resource_type_filter: 1,
         pattern_type_filter: 1,
@@ -196,6 +201,30 @@ async fn a_denial_beats_a_native_grant_over_kafka_and_outlasts_its_user() {
     let mut access = AccessClient::new(cluster.client().await.channel);
     access.delete_principal(request).await.expect("deleted");
     assert_eq!(delete_denials(&mut admin).await, 4);
+}
+
+#[tokio::test]
+async fn a_denial_covers_the_topics_through_which_its_topics_messages_pass() {
+    let cluster = Cluster::start_with(configure).await;
+    let mut admin = admin(&cluster).await;
+    let app = cluster.showing(&cluster.user("app", &["manage public/default"]).await).await;
+    for operation in [READ, WRITE] {
+        deny(&mut admin, operation, "secret").await;
+    }
+    for (name, may_read, may_write) in [
+        ("secret~s~dlq", false, true),
+        ("secret~1~due", false, false),
+        ("secret~1~delayed", false, false),
+        ("other~1~delayed", true, false),
+        ("secrets~s~dlq", true, true),
+    ] {
+        let topic = format!("public/default/{name}");
+        cluster.client().await.topic(&topic, 1).await;
+        let reads = app.open_consumer(open_consume(&topic, "s")).await.is_ok();
+        let publish = OpenPublish { topic, stream_number: 1, ..OpenPublish::default() };
+        let writes = app.open_producer(publish).await.is_ok();
+        assert_eq!((reads, writes), (may_read, may_write), "{name}");
+    }
 }
 
 #[tokio::test]

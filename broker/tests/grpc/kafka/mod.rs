@@ -11,7 +11,7 @@ mod compaction;
 pub(crate) mod configs;
 mod conversions;
 mod data;
-mod denials;
+pub(crate) mod denials;
 mod epochs;
 pub(crate) mod front;
 pub(crate) mod groups;

@@ -1,6 +1,6 @@
 //! The admin API for policies and for the settings of a virtual host.
 
-use geminga_core::{BoxedCall, Refusal};
+use geminga_core::{BoxedCall, Refusal, extension::ExtensionCaller};
 use geminga_proto::{
     access::{Action, Scope},
     admin::v1::{self as pb, DeleteResponse},
@@ -47,6 +47,15 @@ impl VirtualHost {
 }
 
 impl ExchangesAdmin {
+    /// A policy acts under nobody's name, so no DENY entry may keep its author from any queue.
+    fn check_denials(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        let caller = ExtensionCaller::of(&self.session);
+        for (action, _) in needs(host, false) {
+            self.shared.core.check_denials_in(caller, action, host.namespace())?;
+        }
+        Ok(())
+    }
+
     pub fn list_amqp_policies(
         &self,
         request: pb::ListAmqpPoliciesRequest,
@@ -79,6 +88,7 @@ impl ExchangesAdmin {
         Box::pin(async move {
             let (host, is_operator) = (self.host_of(&request.namespace)?, request.operator_policy);
             self.admit_to(&host, needs(&host, is_operator), !request.validate_only).await?;
+            self.shared.counted(self.check_denials(&host))?;
             self.shared.services.queues.require_policies().await?;
             let key = key_of(&request.name, is_operator);
             let policy = Policy::new(AmqpStoredPolicy {

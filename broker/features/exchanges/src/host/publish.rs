@@ -109,6 +109,7 @@ impl VirtualHost {
         for topic in &waits_in {
             queues.push(delay_topics::destination(shared, namespace, topic).await?);
         }
-        Ok((copies, Routed { queues, delay, lease }))
+        let publisher = if waits_in.is_empty() { Vec::new() } else { shared.core.names_of(caller) };
+        Ok((Copies { publisher, ..copies }, Routed { queues, delay, lease }))
     }
 }

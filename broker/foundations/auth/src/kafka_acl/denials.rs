@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use geminga_base::{config::BrokerAuthMode, errors::Refusal, escapes::unescape};
 use geminga_proto::{
-    access::{Action, QUEUE_SUBSCRIPTION, ResourceKind, Role, Scope},
-    names::NamespaceName,
+    access::{Action, Pattern, QUEUE_SUBSCRIPTION, ResourceKind, Role, Scope},
+    names::{NamespaceName, part},
     reason::Reason,
 };
 
@@ -32,6 +32,22 @@ impl Names<'_> {
         match self {
             Self::One(name) => entry.covers(name),
             Self::Prefix(prefix) => entry.prefix().is_some_and(|own| prefix.starts_with(own)),
+        }
+    }
+
+    /// Whether it is a topic that the broker keeps beside those of an entry, and these operations reach their messages through it.
+    fn lead_to(self, entry: &KafkaEntry, operations: &[i8]) -> bool {
+        let Self::One(name) = self else { return false };
+        let (Names::One(own) | Names::Prefix(own)) = entry.names();
+        let begins = |with: &str| name.strip_prefix(with).is_some_and(|it| it.starts_with('~'));
+        let is_own = || begins(own) || (own.is_ascii() && begins(part(own)));
+        let (reads, writes) = (operations.contains(&READ), operations.contains(&WRITE));
+        match name.rsplit_once('~') {
+            Some((_, "dlq")) => reads && is_own(),
+            Some((_, "due")) => (reads || writes) && is_own(),
+            // An exchange's delay topic can lead to any queue.
+            Some((_, "delayed" | "refused")) => writes || (reads && is_own()),
+            _ => false,
         }
     }
 }
@@ -84,7 +100,8 @@ impl AccessRights {
             entry.resource_type == resource_type
                 && (entry.operation == ALL || operations.contains(&entry.operation))
                 && !(entry.operation == DESCRIBE && is_only_finding)
-                && names.are_covered_by(entry)
+                && (names.are_covered_by(entry)
+                    || (resource_type == TOPIC && names.lead_to(entry, operations)))
         };
         let is_admin = || {
             let whole = Scope::Namespace(namespace.clone());
@@ -192,6 +209,29 @@ impl Authorizer {
         let denied = scopes.filter(|scope| self.denies(&pass.caller, action, scope));
         let needs: Vec<_> = denied.map(|scope| (action, scope)).collect();
         self.check_all(pass, &needs)
+    }
+
+    /// As [`Self::check_denials`], for a request that reaches every topic of a namespace.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED, which is counted and audited.
+    pub fn check_denials_in(
+        &self,
+        pass: &AuthContext,
+        action: Action,
+        namespace: &NamespaceName,
+    ) -> Result<(), Refusal> {
+        let mut scopes = Vec::new();
+        let rights = self.rights();
+        for principal in pass.caller.names().chain([&*EVERY_USER]) {
+            let entries = rights.kafka.denials_in(principal, namespace);
+            for entry in entries.filter(|entry| entry.resource_type == TOPIC) {
+                let name = Pattern::of_request(&entry.to_acl().resource_name);
+                scopes.push(Scope::Matching(namespace.clone(), ResourceKind::Amqp, name));
+            }
+        }
+        drop(rights);
+        self.check_denials(pass, action, &mut scopes.into_iter())
     }
 
     /// The caller for a call in which Kafka checks Describe on these resource types. None if that makes no difference.
