@@ -19,6 +19,11 @@ import { HeldSchemas } from "./schemas/held.js";
 import { errorOf } from "./status.js";
 import { backOff, now, Silence, within } from "./time.js";
 
+/** Refusals of a server that cannot work, while another one may. */
+const OF_SERVER = ["SHUTTING_DOWN", "METADATA_UNAVAILABLE", "NEWER_VERSION", "STANDBY"];
+/** All servers may refuse, so each is left at most this often. */
+const LEFT_EVERY_MS = 1000;
+
 /** Gets the SDK's warnings. */
 export interface Logger {
   /** Logs one line. */
@@ -74,6 +79,8 @@ export class Transport {
   readonly settling = new Set<Promise<void>>();
   readonly #addresses: string[];
   readonly #connections = new Set<Connection>();
+  /** By address: the time at which a refusal last made the client leave it. */
+  readonly #leftAt = new Map<string, number>();
   readonly #credentials: ReturnType<typeof tlsSource>;
   readonly #token: ReturnType<typeof tokenSource>;
   readonly #logger: Logger;
@@ -220,14 +227,8 @@ export class Transport {
       return await call(connection, metadata);
     } catch (error) {
       if (error instanceof ClosedError) throw error;
-      const isAnswer = error instanceof RefusedError;
-      if (
-        !isAnswer ||
-        ["SHUTTING_DOWN", "METADATA_UNAVAILABLE", "NEWER_VERSION", "STANDBY"].includes(error.reason) ||
-        error.details.feature_level
-      ) {
-        this.#avoid(connection);
-      }
+      if (!(error instanceof RefusedError)) this.#avoid(connection);
+      else if (OF_SERVER.includes(error.reason) || error.details.feature_level) this.#leave(connection);
       throw error;
     } finally {
       connection.users--;
@@ -258,6 +259,12 @@ export class Transport {
   #avoid(connection: Connection): void {
     connection.isRetired = true;
     if (this.#addresses[0] === connection.address) this.#addresses.push(...this.#addresses.splice(0, 1));
+  }
+
+  #leave(connection: Connection): void {
+    if (now() < (this.#leftAt.get(connection.address) ?? -Infinity) + LEFT_EVERY_MS) return;
+    this.#leftAt.set(connection.address, now());
+    this.#avoid(connection);
   }
 
   /** Keeps one unused connection. */

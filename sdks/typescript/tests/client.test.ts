@@ -3,7 +3,7 @@ import { deepEqual, equal, match, ok, rejects } from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { Server, ServerCredentials } from "@grpc/grpc-js";
+import { type handleUnaryCall, Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { AdminService } from "../src/gen/geminga/admin/v1/admin.js";
 import { Client, type ConsumerOptions, type NewSubscription, type Received } from "../src/index.js";
 import { useServer, withTopicOf } from "./server.js";
@@ -173,4 +173,27 @@ test("an older server is refused with the version that the SDK needs", async (t)
     `127.0.0.1:${await promisify(old.bindAsync.bind(old))("127.0.0.1:0", ServerCredentials.createInsecure())}`,
   );
   await rejects(client.consumer("t", "s"), /needs Geminga 0\.4\.0/);
+});
+
+test("a server that cannot work gets one new connection a second", async (t) => {
+  const [old, peers] = [new Server(), new Set<string>()];
+  t.after(() => old.forceShutdown());
+  const deleteTopic: handleUnaryCall<unknown, unknown> = (call, answer) => {
+    peers.add(call.getPeer());
+    answer({ code: status.UNIMPLEMENTED });
+  };
+  old.addService({ deleteTopic: AdminService.deleteTopic }, { deleteTopic });
+  await using client = new Client(
+    `127.0.0.1:${await promisify(old.bindAsync.bind(old))("127.0.0.1:0", ServerCredentials.createInsecure())}`,
+  );
+  const clock = t.mock.method(performance, "now", () => 0);
+  for (const [timeMs, connections] of [
+    [0, 2],
+    [999, 2],
+    [1000, 3],
+  ] as const) {
+    clock.mock.mockImplementation(() => timeMs);
+    for (let n = 0; n < 5; n++) await rejects(client.admin.deleteTopic("t"), /upgrade the cluster/);
+    equal(peers.size, connections);
+  }
 });
