@@ -3,9 +3,8 @@ import type { Client, Received, Transaction, TypedProducer } from "geminga";
 import { json } from "geminga/json";
 import { z } from "zod";
 
-const Id = z.coerce.bigint<bigint>();
-export const Order = z.object({ id: Id, customer: z.string(), items: z.array(z.string()), total: z.number() });
-export const Invoice = z.object({ order: Id, amount: z.number() });
+export const Order = z.object({ id: z.int64(), customer: z.string(), items: z.array(z.string()), total: z.number() });
+export const Invoice = z.object({ order: z.int64(), amount: z.number() });
 export type Order = z.infer<typeof Order>;
 export type Invoice = z.infer<typeof Invoice>;
 

@@ -17,25 +17,27 @@ export class Decoding<Value> {
     private readonly serde: Serde<Value, never>,
   ) {}
 
-  async decode(message: Content): Promise<Value> {
+  /** Gets all that the value needs from the registry. The result decodes it, and fails only with `DecodeError`. */
+  async prepare(message: Content): Promise<() => Promise<Value>> {
     const payload = await this.registry.valueIn(message).catch(blame);
-    if (message.value === null) {
-      if (this.serde.tombstone) return this.serde.tombstone();
-      throw new DecodeError("it is null (a tombstone)");
-    }
+    const data = payload?.data ?? message.value;
+    if (data === null) return () => attempt(() => this.#tombstone());
     const key = payload ? `${payload.schema.id}/${payload.messageIndexes}` : "";
-    let decoder = this.#decoders.get(key);
-    const written = payload && !decoder ? await this.#writtenOf(payload).catch(blame) : undefined;
-    try {
-      if (!decoder) {
-        decoder = this.serde.decoder(written);
-        if (this.#decoders.size >= CACHED_MAX) this.#decoders.clear();
-        this.#decoders.set(key, decoder);
-      }
-      return await decoder(payload?.data ?? message.value);
-    } catch (error) {
-      throw new DecodeError(error);
-    }
+    const decoder = this.#decoders.get(key) ?? (await this.#addDecoder(key, payload));
+    return () => attempt(() => decoder(data));
+  }
+
+  #tombstone(): Value {
+    if (!this.serde.tombstone) throw new Error("it is null (a tombstone)");
+    return this.serde.tombstone();
+  }
+
+  async #addDecoder(key: string, payload: Payload | undefined): Promise<Decoder<Value>> {
+    const written = payload && (await this.#writtenOf(payload).catch(blame));
+    const decoder = await attempt(() => this.serde.decoder(written));
+    if (this.#decoders.size >= CACHED_MAX) this.#decoders.clear();
+    this.#decoders.set(key, decoder);
+    return decoder;
   }
 
   async #writtenOf({ schema, messageIndexes }: Payload): Promise<Written> {
@@ -53,6 +55,15 @@ export class Decoding<Value> {
       await this.#addReferences(registered, found);
       found.set(registered.id, registered);
     }
+  }
+}
+
+/** Any error of a serde is the value's fault. */
+async function attempt<T>(step: () => T | Promise<T>): Promise<T> {
+  try {
+    return await step();
+  } catch (error) {
+    throw new DecodeError(error);
   }
 }
 

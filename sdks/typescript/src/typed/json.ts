@@ -32,7 +32,7 @@ export interface StandardSchema<Value, Input = Value> {
 
 /**
  * Values as JSON, which the schema validates in both directions. It also reads values that name no schema.
- * A `bigint` is written as an integer, and `z.coerce.bigint()` reads one of any size exactly.
+ * A `bigint` is written as an integer, and `z.int64()` or `z.bigint()` reads one exactly.
  */
 export function json<Value, Input = Value>(schema: StandardSchema<Value, Input>): Serde<Value, Input> {
   const standard = schema?.["~standard"];
@@ -40,9 +40,12 @@ export function json<Value, Input = Value>(schema: StandardSchema<Value, Input>)
     throw unexpected("the schema", schema, "one with Standard JSON Schema, such as z.object({}) of zod 4.2 or later");
   const decode = async (data: Buffer): Promise<Value> => {
     const text = UTF8.decode(data);
-    // A schema that takes no bigint may still want such an integer as the nearest number.
-    const exact = LONG_DIGITS.test(text) ? await standard.validate(JSON.parse(text, keepingDigits)) : undefined;
-    return checked(exact && !exact.issues ? exact : await standard.validate(JSON.parse(text)));
+    let value: unknown = JSON.parse(text, LONG_DIGITS.test(text) ? keepingDigits : undefined);
+    const result = await standard.validate(value);
+    if (!result.issues) return result.value;
+    // JSON has one kind of integer and JavaScript two, so an integer that the schema objects to may be of the other kind.
+    for (const issue of result.issues) value = retyped(value, pathOf(issue), isAboutBigint(issue));
+    return checked(await standard.validate(value));
   };
   return {
     definition() {
@@ -75,11 +78,32 @@ function keepingDigits(_: string, value: unknown, context?: { source?: string })
   return BigInt(source) === BigInt(value as number) ? value : BigInt(source);
 }
 
+/** Makes the integer at the path a `bigint`, or else each one at or below it the nearest `number`. It changes objects in place. */
+function retyped(value: unknown, path: PropertyKey[], toBigint: boolean): unknown {
+  if (typeof value === "bigint") return toBigint ? value : Number(value);
+  if (toBigint && path.length === 0) return Number.isInteger(value) ? BigInt(value as number) : value;
+  if (typeof value !== "object" || value === null) return value;
+  const parts = value as Record<PropertyKey, unknown>;
+  for (const key of path.length > 0 ? path.slice(0, 1) : Object.keys(parts))
+    if (Object.hasOwn(parts, key)) parts[key] = retyped(parts[key], path.slice(1), toBigint);
+  return parts;
+}
+
+/** The standard has no field for the type that is wanted. zod has these two, and other libraries have the first. */
+function isAboutBigint(issue: Issue): boolean {
+  const { expected, origin } = issue as { expected?: unknown; origin?: unknown };
+  return (expected ?? origin) === "bigint";
+}
+
+function pathOf({ path = [] }: Issue): PropertyKey[] {
+  return Array.from(path, (step) => (typeof step === "object" ? step.key : step));
+}
+
 function checked<Value>(result: Result<Value>): Value {
   if (!result.issues) return result.value;
-  const texts = result.issues.slice(0, 10).map(({ path = [], message }) => {
-    const place = path.map((step) => String(typeof step === "object" ? step.key : step)).join(".");
-    return place ? `${place}: ${message}` : message;
+  const texts = result.issues.slice(0, 10).map((issue) => {
+    const place = pathOf(issue).map(String).join(".");
+    return place ? `${place}: ${issue.message}` : issue.message;
   });
   throw new Error(texts.join("; "));
 }

@@ -64,8 +64,8 @@ export class Typed<Value, Input = Value> {
   }
 
   /** The value of a message. Nothing is settled. `DecodeError`: the value is at fault. Any other error is the registry's. */
-  decode(message: Content): Promise<Value> {
-    return this.#decoding.decode(message);
+  async decode(message: Content): Promise<Value> {
+    return (await this.#decoding.prepare(message))();
   }
 
   /**
@@ -92,29 +92,36 @@ export class Typed<Value, Input = Value> {
   /** The messages with their values. It settles those that it leaves out. */
   async #decoded(messages: Received[]): Promise<Decoded<Value>[]> {
     const decoded: Decoded<Value>[] = [];
-    const faults: [Received, string][] = [];
-    const timer = setInterval(() => {
+    for (const [message, decode] of await this.#prepared(messages)) {
+      try {
+        decoded.push({ value: await decode(), message });
+      } catch (error) {
+        void message.reject(causeOf(error));
+      }
+    }
+    return decoded;
+  }
+
+  /** The messages with their decoders, or none if it gives them back. A decoder runs later, since it may hang as a handler may. */
+  async #prepared(messages: Received[]): Promise<[Received, () => Promise<Value>][]> {
+    const prepared: [Received, () => Promise<Value>][] = [];
+    using _timer = setInterval(() => {
       for (const message of messages) if (!message.signal.aborted) void message.extend();
     }, EXTEND_EVERY_MS);
-    try {
-      for (const message of messages) {
-        try {
-          decoded.push({ value: await this.#decoding.decode(message), message });
-        } catch (error) {
-          if (!(error instanceof DecodeError)) throw error;
-          faults.push([message, error.message]);
+    for (const message of messages) {
+      try {
+        prepared.push([message, await this.#decoding.prepare(message)]);
+      } catch (error) {
+        if (!(error instanceof DecodeError)) {
+          this.#transport.warn(`the registry gives no schema, so messages of ${this.topic} wait for it: ${describe(error)}`);
+          // All of them, so that none overtakes another.
+          for (const one of messages) void one.giveBack(ASK_AGAIN_MS);
+          return [];
         }
+        prepared.push([message, () => Promise.reject(error)]);
       }
-    } catch (error) {
-      this.#transport.warn(`the registry gives no schema, so messages of ${this.topic} wait for it: ${describe(error)}`);
-      // All of them, so that none overtakes another.
-      for (const message of messages) void message.giveBack(ASK_AGAIN_MS);
-      return [];
-    } finally {
-      clearInterval(timer);
     }
-    for (const [message, reason] of faults) void message.reject(reason);
-    return decoded;
+    return prepared;
   }
 
   #registered(): Promise<SchemaWriter> {
