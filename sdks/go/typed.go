@@ -26,6 +26,8 @@ type Typed[T any] struct {
 
 	mu       sync.RWMutex
 	decoders map[decoderKey]Decoder[T]
+	// warnAt is the earliest time for the next warning that messages wait for the registry.
+	warnAt instant
 }
 
 // Typed applies a serde to a topic. Its values have Confluent's prefix, and the first one that is encoded registers the schema under the

@@ -12,6 +12,8 @@ const (
 	askAgainAfter = time.Second
 	// extendEvery: the wait for the registry is no part of a handler's processing time, which begins again this often.
 	extendEvery = 500 * time.Millisecond
+	// warnEvery: each waiting message comes again every second, so a line for each would flood the log.
+	warnEvery = 10 * time.Second
 )
 
 // Decoded is a message with its value.
@@ -67,7 +69,9 @@ func (t *Typed[T]) decoded(ctx context.Context, messages []*Received) ([]Decoded
 	case ctx.Err() != nil:
 		return nil, err // a pool that stops gives them back
 	default:
-		t.client.log.Warn("the registry gives no schema; messages wait for it", "topic", t.topic, "error", err)
+		if t.isWarningDue() {
+			t.client.log.Warn("the registry gives no schema; messages wait for it", "topic", t.topic, "error", err)
+		}
 		for _, m := range messages { // all of them, so that none overtakes another
 			settles = append(settles, m.GiveBackAsync(askAgainAfter))
 		}
@@ -78,6 +82,17 @@ func (t *Typed[T]) decoded(ctx context.Context, messages []*Received) ([]Decoded
 		}
 	}
 	return decoded, nil
+}
+
+func (t *Typed[T]) isWarningDue() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := monotonic()
+	if now < t.warnAt {
+		return false
+	}
+	t.warnAt = now.add(warnEvery)
+	return true
 }
 
 // reject is a message whose value is at fault.

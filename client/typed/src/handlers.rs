@@ -4,7 +4,7 @@ use std::{fmt::Display, pin::pin, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use geminga_client::{Error, Received};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{format::Serde, reading::DecodeError, topic::Typed};
 
@@ -14,6 +14,8 @@ const REASON_BYTES_MAX: usize = 256;
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The wait for the registry is no part of a handler's processing time, which begins again this often.
 const EXTEND_EVERY: Duration = Duration::from_millis(500);
+/// Each waiting message comes again every second, so a line for each would flood the log.
+const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// One call of a typed handler. It fails with the text of the handler's error.
 pub type Handling = BoxFuture<'static, Result<(), String>>;
@@ -83,7 +85,7 @@ impl<S: Serde> Typed<S> {
         let values = match values {
             Ok(values) => values,
             Err(error) => {
-                tracing::warn!(topic = %self.0.topic, %error, "the registry gives no schema; messages wait for it");
+                self.warn_of_registry(&error);
                 // All of them, so that none overtakes another.
                 for message in &messages {
                     drop(message.give_back(ASK_AGAIN_AFTER));
@@ -102,6 +104,14 @@ impl<S: Serde> Typed<S> {
             }
         }
         decoded
+    }
+
+    fn warn_of_registry(&self, error: &Error) {
+        let mut warned_at = self.0.warned_at.lock();
+        if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(topic = %self.0.topic, %error, "the registry gives no schema; messages wait for it");
+        }
     }
 
     /// For each message its value, or the reason to reject it. It fails with the registry's error.

@@ -7,7 +7,8 @@ use geminga_client::{
     schemas::{Schema, Writer},
     topic_name,
 };
-use tokio::sync::OnceCell;
+use parking_lot::Mutex;
+use tokio::{sync::OnceCell, time::Instant};
 
 use crate::{
     format::{Definition, Serde},
@@ -23,6 +24,8 @@ pub(crate) struct Shared<S: Serde> {
     pub(crate) serde: S,
     pub(crate) registry: Schemas,
     pub(crate) decoders: Decoders<S::Value>,
+    /// The time of the last warning that messages wait for the registry.
+    pub(crate) warned_at: Mutex<Option<Instant>>,
     writer: OnceCell<Writer>,
 }
 
@@ -47,7 +50,8 @@ impl<S: Serde> Typed<S> {
         let topic = topic_name(topic)?;
         let registry = client.schemas(topic.namespace());
         let (client, decoders, writer) = (client.clone(), Decoders::default(), OnceCell::new());
-        Ok(Self(Arc::new(Shared { client, topic, serde, registry, decoders, writer })))
+        let warned_at = Mutex::new(None);
+        Ok(Self(Arc::new(Shared { client, topic, serde, registry, decoders, warned_at, writer })))
     }
 
     /// A message with this value, for any call that takes a [`Record`]. The first one registers the schema.

@@ -15,6 +15,7 @@ use prost::Message as _;
 use prost_reflect::{MessageDescriptor, ReflectMessage};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
+use tracing::{Event, Metadata, Subscriber, span};
 
 use super::{Tested, billing, listed, server};
 use crate::rust::typed::{ORDER_AVRO, ORDER_PROTO, Order, described};
@@ -116,6 +117,31 @@ pub(super) async fn an_incompatible_type_fails_before_anything_is_sent() -> Test
     Ok(())
 }
 
+/// Counts the lines that the crate logs.
+struct Lines(Arc<Mutex<usize>>);
+
+impl Subscriber for Lines {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().starts_with("geminga_typed")
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        *self.0.lock() += usize::from(self.enabled(event.metadata()));
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+
+    fn enter(&self, _: &span::Id) {}
+
+    fn exit(&self, _: &span::Id) {}
+}
+
 pub(super) async fn a_typed_handler_gives_a_message_back_while_the_registry_is_silent() -> Tested {
     let silent = TcpListener::bind("127.0.0.1:0").await?;
     let client = Client::builder().server(format!("http://{}", silent.local_addr()?));
@@ -124,7 +150,11 @@ pub(super) async fn a_typed_handler_gives_a_message_back_while_the_registry_is_s
     let handler = orders.handler(|_: Order, _: Received| ready(Err::<(), _>("it was called")));
     let message = testing::received(Record::new(vec![0_u8, 0, 0, 0, 1, b'7']));
     assert!(matches!(orders.decode(message.record()).await, Err(DecodeError::Registry(_))));
-    assert_eq!(handler(message.clone()).await, Ok(()));
+    let lines = Arc::new(Mutex::new(0_usize));
+    let _counting = tracing::subscriber::set_default(Lines(Arc::clone(&lines)));
+    let twice = tokio::join!(handler(message.clone()), handler(message.clone()));
+    assert_eq!(twice, (Ok(()), Ok(())));
+    assert_eq!(*lines.lock(), 1, "one warning is for all messages");
     assert!(matches!(testing::outcome(&message), Some(Outcome::GivenBack { .. })));
 
     let plain = testing::received(Record::new(serde_json::to_vec(&order(1))?));

@@ -151,6 +151,22 @@ func TestARegistryThatDoesNotAnswerCostsNoAttemptAndNoProcessingTime(t *testing.
 	want(t, must(orders.Encode(ctx, Order{ID: 7}, nil)).Value, m.Value) // the failed registration is not kept
 }
 
+func TestMessagesThatWaitForTheRegistryShareOneWarning(t *testing.T) {
+	ctx, warnings := bounded(t), 0
+	cutOff := must(geminga.NewClient(gemingatest.Standalone(t, nil).Address, &geminga.Options{
+		OpenTimeout: time.Millisecond,
+		Logger:      slog.New(slog.NewTextHandler(onWrite(func(line string) { warnings += strings.Count(line, "the registry gives no schema") }), nil)),
+		TokenFunc:   func(context.Context) (string, error) { return "", errors.New("cut off") },
+	}))
+	defer cutOff.Close(ctx)
+	handler := must(cutOff.Typed("t", jsonserde.For[Order]())).Handler(func(context.Context, Order, *geminga.Received) error { return nil })
+	for range 3 {
+		m := gemingatest.Received(geminga.Message{Value: []byte("\x00\x00\x00\x00\x01{}")})
+		want(t, gemingatest.Handle(ctx, handler, m).Verdict, gemingatest.GivenBack)
+	}
+	want(t, warnings, 1)
+}
+
 // fragile is a serde of another library.
 type fragile struct{}
 
