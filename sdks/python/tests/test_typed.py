@@ -157,6 +157,16 @@ def test_a_registry_that_does_not_answer_costs_no_attempt(client: Client, server
     assert not client.admin.list_dead_letters(topic, "work")
 
 
+def test_a_call_to_a_silent_server_names_it() -> None:
+    async def main(address: str) -> None:
+        await geminga.Client(address, open_timeout=0.5).typed("orders", serde.avro(Order)).encode(ORDER)
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        with pytest.raises(geminga.Unavailable, match=f"{address} has not answered in time"):
+            asyncio.run(main(address))
+
+
 def test_an_undecodable_value_that_ends_a_loop_uses_an_attempt(client: Client, topic: str) -> None:
     client.producer(topic).send("no order")
     orders = client.typed(topic, serde.json(Order))

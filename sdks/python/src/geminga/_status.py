@@ -54,6 +54,8 @@ def error_of(status: grpc.aio.AioRpcError, server: Address | None = None) -> Gem
         words = f"{who} does not answer as gRPC: use the address that Geminga has as --listen ({words})"
     elif _NO_TLS in words:
         words = f"{who} does not speak TLS: try http:// in place of https:// ({words})"
+    elif code is Code.DEADLINE_EXCEEDED:
+        words = f"{who} has not answered in time: check that it runs and can be reached ({words})"
     if code in _BARE:
         return _BARE[code](printable(words))
     if any(sign in words for sign in _DISTRUST):
