@@ -1,5 +1,6 @@
 package io.geminga;
 
+import com.github.victools.jsonschema.generator.CustomDefinition;
 import com.github.victools.jsonschema.generator.FieldScope;
 import com.github.victools.jsonschema.generator.Option;
 import com.github.victools.jsonschema.generator.OptionPreset;
@@ -8,10 +9,15 @@ import com.github.victools.jsonschema.generator.SchemaGeneratorConfigBuilder;
 import com.github.victools.jsonschema.generator.SchemaVersion;
 import com.github.victools.jsonschema.module.jackson.JacksonOption;
 import com.github.victools.jsonschema.module.jackson.JacksonSchemaModule;
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.lang.reflect.Type;
 import java.util.List;
+import tools.jackson.databind.BeanDescription;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectReader;
 import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.introspect.AnnotatedMember;
 import tools.jackson.databind.introspect.BeanPropertyDefinition;
 import tools.jackson.databind.json.JsonMapper;
 
@@ -58,15 +64,32 @@ public final class JsonValueSerde<T> implements ValueSerde<T> {
         // Jackson writes bytes as base64.
         config.forFields().withTargetTypeOverridesResolver(field ->
                 field.getType().getErasedType() == byte[].class ? List.of(field.getContext().resolve(String.class)) : null);
+        config.forTypesInGeneral().withCustomDefinitionProvider((declared, context) -> {
+            Type written = writtenType(declared.getErasedType(), mapper);
+            return written == null ? null : new CustomDefinition(context.createDefinition(context.getTypeContext().resolve(written)), true);
+        });
         return new SchemaGenerator(config.build()).generateSchema(type).toString();
     }
 
     /** Returns null if the mapper does not know the field. */
     private static String writtenName(FieldScope field, ObjectMapper mapper) {
-        var owner = mapper.constructType(field.getDeclarationDetails().getSchemaTargetType().getErasedType());
-        var classes = mapper.serializationConfig().classIntrospectorInstance();
-        return classes.introspectForSerialization(owner, classes.introspectClassAnnotations(owner)).findProperties().stream()
+        return described(field.getDeclarationDetails().getSchemaTargetType().getErasedType(), mapper).findProperties().stream()
                 .filter(property -> property.getInternalName().equals(field.getDeclaredName())).map(BeanPropertyDefinition::getName).findFirst().orElse(null);
+    }
+
+    /** Returns the type that the mapper writes in place of this one, or null. The generator takes a byte for text, and knows {@code JsonValue} only in enums. */
+    private static Type writtenType(Class<?> type, ObjectMapper mapper) {
+        if (type == byte.class || type == Byte.class) return int.class;
+        AnnotatedMember value = type.isEnum() ? null : described(type, mapper).findJsonValueAccessor();
+        if (value == null) return null;
+        if (value.getRawType() == byte[].class) return String.class;
+        return value.getMember() instanceof Method method ? method.getGenericReturnType() : ((Field) value.getMember()).getGenericType();
+    }
+
+    private static BeanDescription described(Class<?> type, ObjectMapper mapper) {
+        var classes = mapper.serializationConfig().classIntrospectorInstance();
+        var resolved = mapper.constructType(type);
+        return classes.introspectForSerialization(resolved, classes.introspectClassAnnotations(resolved));
     }
 
     @Override
