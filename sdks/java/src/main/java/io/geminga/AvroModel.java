@@ -2,16 +2,23 @@ package io.geminga;
 
 import java.io.IOException;
 import java.lang.reflect.Constructor;
+import java.lang.reflect.Field;
 import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
+import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.apache.avro.AvroRuntimeException;
 import org.apache.avro.Conversions;
@@ -19,10 +26,12 @@ import org.apache.avro.Schema;
 import org.apache.avro.data.TimeConversions;
 import org.apache.avro.io.DatumReader;
 import org.apache.avro.io.ResolvingDecoder;
+import org.apache.avro.reflect.AvroEncode;
 import org.apache.avro.reflect.AvroName;
 import org.apache.avro.reflect.CustomEncoding;
 import org.apache.avro.reflect.ReflectData;
 import org.apache.avro.reflect.ReflectDatumReader;
+import org.apache.avro.reflect.Stringable;
 import org.apache.avro.specific.SpecificData;
 import org.apache.avro.specific.SpecificRecord;
 
@@ -31,6 +40,9 @@ import org.apache.avro.specific.SpecificRecord;
  * model knows the classes of its type instead. A writer's schema never chooses a class.
  */
 final class AvroModel extends ReflectData {
+    /** A collection is read into the first of these that its declared type allows. */
+    private static final List<Supplier<Collection<Object>>> COLLECTIONS = List.of(ArrayList::new, LinkedHashSet::new, TreeSet::new, ArrayDeque::new);
+
     /** The constructor of a record, and the position of each field among its arguments. */
     private record Canonical(Constructor<?> constructor, Map<String, Integer> positions, List<Object> blanks) {}
 
@@ -55,6 +67,8 @@ final class AvroModel extends ReflectData {
 
     /** By the full names of their schemas. */
     private final Map<String, Class<?>> classes = new ConcurrentHashMap<>();
+    /** By the names of the declared types. */
+    private final Map<String, Supplier<Collection<Object>>> collections = new ConcurrentHashMap<>();
 
     private AvroModel(ClassLoader loader) {
         super(loader);
@@ -66,19 +80,49 @@ final class AvroModel extends ReflectData {
             SpecificData.getForClass(type).getConversions().forEach(model::addLogicalTypeConversion);
         } else {
             model.addLogicalTypeConversion(new TimeConversions.TimestampMicrosConversion());
+            model.addLogicalTypeConversion(new TimeConversions.LocalTimestampMicrosConversion());
             model.addLogicalTypeConversion(new TimeConversions.DateConversion());
+            model.addLogicalTypeConversion(new TimeConversions.TimeMicrosConversion());
             model.addLogicalTypeConversion(new Conversions.UUIDConversion());
         }
-        Schema schema = model.getSchema(type);
+        Schema schema = model.createSchema(type, new HashMap<>());
         model.addGenerated(schema, new LinkedHashSet<>());
         return AvroValueSerde.with(schema, model);
     }
 
+    /** Refuses the types that Avro would write, but not read back as they were. */
     @Override
     protected Schema createSchema(Type type, Map<String, Schema> names) {
         Schema schema = super.createSchema(type, names);
-        if (type instanceof Class<?> named && isNamed(schema)) classes.putIfAbsent(schema.getFullName(), named);
+        if (!((type instanceof ParameterizedType generic ? generic.getRawType() : type) instanceof Class<?> declared)) return schema;
+        if (Map.class.isAssignableFrom(declared)) {
+            if (schema.getType() != Schema.Type.MAP || !declared.isAssignableFrom(HashMap.class)) throw unfit(type.getTypeName(), "a Map with String keys");
+        } else if (Collection.class.isAssignableFrom(declared)) {
+            collections.put(declared.getName(), COLLECTIONS.stream().filter(empty -> declared.isInstance(empty.get())).findFirst()
+                    .orElseThrow(() -> unfit(type.getTypeName(), "a List or a Set")));
+        } else if (schema.getType() == Schema.Type.RECORD && declared.getName().startsWith("java.")) {
+            // Reflection finds no field in a Date or an Object, so it would write nothing.
+            throw unfit(type.getTypeName(), "an Instant, a LocalDate, a String, a number or a type of your own");
+        } else if (isNamed(schema)) {
+            classes.putIfAbsent(schema.getFullName(), declared);
+        }
         return schema;
+    }
+
+    @Override
+    protected Schema createFieldSchema(Field field, Map<String, Schema> names) {
+        try {
+            if (field.getDeclaringClass().isRecord() && (field.isAnnotationPresent(AvroEncode.class) || field.isAnnotationPresent(Stringable.class))) {
+                throw unfit("a record's component with @AvroEncode or @Stringable", "a class with fields");
+            }
+            return super.createFieldSchema(field, names);
+        } catch (IllegalArgumentException error) {
+            throw new IllegalArgumentException(field.getDeclaringClass().getSimpleName() + "." + field.getName() + ": " + error.getMessage(), error);
+        }
+    }
+
+    private static IllegalArgumentException unfit(String declared, String instead) {
+        return new IllegalArgumentException("Avro cannot read back " + declared + ": use " + instead);
     }
 
     /** Reflection does not look into a generated class, whose schema names the classes that it uses. */
@@ -141,7 +185,12 @@ final class AvroModel extends ReflectData {
             if (type == null || !type.isRecord()) return super.readRecord(old, expected, in);
             Canonical canonical = RECORDS.get(type);
             Object[] arguments = canonical.blanks.toArray();
-            for (Schema.Field field : in.readFieldOrder()) arguments[canonical.positions.get(field.name())] = read(null, field.schema(), in);
+            Class<?>[] declared = canonical.constructor.getParameterTypes();
+            for (Schema.Field field : in.readFieldOrder()) {
+                int position = canonical.positions.get(field.name());
+                Object value = read(null, field.schema(), in);
+                arguments[position] = declared[position] == Optional.class ? Optional.ofNullable(value) : value;
+            }
             try {
                 return canonical.constructor.newInstance(arguments);
             } catch (ReflectiveOperationException error) {
@@ -153,8 +202,7 @@ final class AvroModel extends ReflectData {
         protected Object newArray(Object old, int size, Schema schema) {
             Class<?> element = classes.get(schema.getElementType().getFullName());
             return switch (schema.getProp(CLASS_PROP)) {
-                case "java.util.List", "java.util.Collection", "java.util.ArrayList" -> new ArrayList<>();
-                case "java.util.Set", "java.util.HashSet", "java.util.LinkedHashSet" -> new LinkedHashSet<>();
+                case String collection when collections.containsKey(collection) -> collections.get(collection).get();
                 case String array when element != null && array.equals(element.arrayType().getName()) -> java.lang.reflect.Array.newInstance(element, size);
                 case null, default -> super.newArray(old, size, schema);
             };

@@ -29,8 +29,10 @@ public final class AvroValueSerde<T> implements ValueSerde<T> {
 
     /**
      * Returns a serde for a generated class, a record, or a class with fields and a constructor without arguments. The last two get their schema by Avro's
-     * reflection, with its annotations; an {@code Instant}, a {@code LocalDate} and a {@code UUID} become logical types. The classes of the type need no entry in
-     * {@code org.apache.avro.SERIALIZABLE_PACKAGES}.
+     * reflection, with its annotations; an {@code Instant}, a local date or time and a {@code UUID} become logical types, with times in microseconds. The classes of
+     * the type need no entry in {@code org.apache.avro.SERIALIZABLE_PACKAGES}.
+     *
+     * @throws IllegalArgumentException for a field that Avro would not read back as it was, such as a {@code Date}, an {@code Object} or a {@code TreeMap}
      */
     public static <T> ValueSerde<T> of(Class<T> type) {
         return AvroModel.serde(type);

@@ -14,16 +14,25 @@ import io.geminga.GemingaException.Damaged;
 import io.geminga.GemingaException.Refused;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalDateTime;
+import java.time.LocalTime;
+import java.util.ArrayDeque;
+import java.util.Date;
+import java.util.Deque;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.SortedMap;
+import java.util.SortedSet;
+import java.util.TreeSet;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.avro.SchemaBuilder;
 import org.apache.avro.generic.GenericRecordBuilder;
 import org.apache.avro.reflect.AvroAlias;
 import org.apache.avro.reflect.AvroDefault;
 import org.apache.avro.reflect.Nullable;
+import org.apache.avro.reflect.Stringable;
 import org.apache.avro.specific.SpecificRecordBase;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -43,6 +52,18 @@ class TypedTest extends WithServer {
 
     @AvroAlias(alias = "Old", space = "")
     record Shirt(Size size, @AvroAlias(alias = "colour") String color, @AvroDefault("3") int count) {}
+
+    record Visit(Optional<String> guest, Optional<String> host, LocalDateTime begins, LocalTime ends, SortedSet<String> rooms, Deque<Size> queue) {}
+
+    record Dated(Date at) {}
+
+    record Loose(List<Object> values) {}
+
+    record Numbered(Map<Long, String> names) {}
+
+    record Ranked(SortedMap<String, Long> scores) {}
+
+    record Written(@Stringable Duration time) {}
 
     static final class Mutable {
         String name = "";
@@ -150,6 +171,17 @@ class TypedTest extends WithServer {
         assertEquals(7, copied("d", ValueSerde.avro(Generated.class), generated).id);
         var generic = new GenericRecordBuilder(Generated.SCHEMA$).set("id", 8L).build();
         assertEquals(generic, copied("e", AvroValueSerde.generic(Generated.SCHEMA$), generic));
+    }
+
+    @Test
+    void avroReadsBackATypeOrRefusesItAtOnce() throws Exception {
+        var visit = new Visit(Optional.of("Ada"), Optional.empty(), LocalDateTime.of(2030, 1, 2, 3, 4), LocalTime.NOON, new TreeSet<>(Set.of("b", "a")),
+                new ArrayDeque<>(List.of(Size.L, Size.S)));
+        assertEquals(visit.toString(), copied("", ValueSerde.avro(Visit.class), visit).toString());
+        for (Class<?> type : List.of(Dated.class, Loose.class, Numbered.class, Ranked.class, Written.class)) {
+            String text = assertThrows(IllegalArgumentException.class, () -> ValueSerde.avro(type)).getMessage();
+            assertTrue(text.startsWith(type.getSimpleName() + "." + type.getRecordComponents()[0].getName() + ": Avro cannot read back"), text);
+        }
     }
 
     @Test
