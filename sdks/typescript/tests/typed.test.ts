@@ -108,7 +108,9 @@ withTopic("a value is given back, and not rejected, while the registry does not 
   const log: string[] = [];
   const closed = new Client(server.url, { logger: { warn: (line) => log.push(line) } });
   await closed.close();
-  await closed.typed(topic, FORMATS.json).handler(() => ok(false))(message);
+  const handle = closed.typed(topic, FORMATS.json).handler(() => ok(false));
+  await Promise.all([handle(message), handle(message)]);
   deepEqual(outcome(message), { kind: "given_back", delayMs: 1000 });
   match(log.join(), /the registry gives no schema/);
+  equal(log.length, 1);
 });

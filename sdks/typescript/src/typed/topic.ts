@@ -7,6 +7,7 @@ import type { Received } from "../received.js";
 import type { SchemaWriter } from "../schemas/framing.js";
 import type { Schemas } from "../schemas/registry.js";
 import type { Schema } from "../schemas/schema.js";
+import { now } from "../time.js";
 import type { Transport } from "../transport.js";
 import { Decoding } from "./decoding.js";
 import { framed, TypedProducer } from "./producer.js";
@@ -16,6 +17,7 @@ import type { Definition, Serde } from "./serde.js";
 const ASK_AGAIN_MS = 1000;
 /** The wait for the registry is no part of a handler's processing time, which begins again this often. */
 const EXTEND_EVERY_MS = 500;
+const WARN_EVERY_MS = 10_000;
 
 /** A value with its message. */
 export interface Decoded<Value> {
@@ -35,6 +37,7 @@ export class Typed<Value, Input = Value> {
   readonly #registry: Schemas;
   readonly #decoding: Decoding<Value>;
   #writer: Promise<SchemaWriter> | undefined;
+  #warnedAt = -Infinity;
 
   /** @internal */
   constructor(client: Client, transport: Transport, topic: string, serde: Serde<Value, Input>) {
@@ -113,7 +116,7 @@ export class Typed<Value, Input = Value> {
         prepared.push([message, await this.#decoding.prepare(message)]);
       } catch (error) {
         if (!(error instanceof DecodeError)) {
-          this.#transport.warn(`the registry gives no schema, so messages of ${this.topic} wait for it: ${describe(error)}`);
+          this.#warnOfRegistry(error);
           // All of them, so that none overtakes another.
           for (const one of messages) void one.giveBack(ASK_AGAIN_MS);
           return [];
@@ -122,6 +125,12 @@ export class Typed<Value, Input = Value> {
       }
     }
     return prepared;
+  }
+
+  #warnOfRegistry(error: unknown): void {
+    if (now() < this.#warnedAt + WARN_EVERY_MS) return;
+    this.#warnedAt = now();
+    this.#transport.warn(`the registry gives no schema, so messages of ${this.topic} wait for it: ${describe(error)}`);
   }
 
   #registered(): Promise<SchemaWriter> {
