@@ -16,7 +16,8 @@ import (
 // writing is as encoding/json, except that a nil slice or map is an empty one: other languages take no null for a list.
 var writing = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.FormatNilSliceAsNull(false), jsonv2.FormatNilMapAsNull(false))
 
-// For returns a serde with the JSON Schema of T, in which a field is required unless its tag has omitempty or omitzero.
+// For returns a serde with the JSON Schema of T, in which a field is required unless its tag has omitempty or omitzero. A nil slice or
+// map is written as an empty one.
 //
 // It also reads values that name no schema. It ignores unknown fields, and refuses a value without a required field unless that may be
 // null, as a pointer or a slice may.
@@ -25,16 +26,11 @@ func For[T any]() geminga.Serde[T] {
 	for of.Kind() == reflect.Pointer {
 		of = of.Elem()
 	}
-	// The library describes these as lists of numbers.
-	special := map[reflect.Type]*jsonschema.Schema{
-		reflect.TypeFor[[]byte]():          {Types: []string{"null", "string"}, ContentEncoding: "base64"},
-		reflect.TypeFor[json.RawMessage](): {},
-	}
-	schema, err := jsonschema.ForType(of, &jsonschema.ForOptions{TypeSchemas: special})
+	schema, written, err := schemasOf(of)
 	if err != nil {
 		return serde[T]{err: fmt.Errorf("%w; give its schema to jsonserde.WithSchema", err)}
 	}
-	text, err := json.Marshal(schema)
+	text, err := json.Marshal(written)
 	return serde[T]{text: string(text), schema: schema, err: err}
 }
 

@@ -46,16 +46,16 @@ PROTOBUF = """name: "shop/order.proto" package: "shop" syntax: "proto3" message_
 POOL = descriptor_pool.DescriptorPool()
 POOL.AddSerializedFile(text_format.Parse(PROTOBUF, descriptor_pb2.FileDescriptorProto()).SerializeToString())
 ProtoOrder: Any = message_factory.GetMessageClass(POOL.FindMessageTypeByName("shop.Order"))
-PulsarOrder: Any = type(
-    "Order",
-    (pulsar.schema.Record,),
-    {
+
+
+def pulsar_order(*, allows_null: bool) -> Any:
+    fields = {
         "id": pulsar.schema.Long(required=True),
-        "customer": pulsar.schema.String(required=True),
-        "items": pulsar.schema.Array(pulsar.schema.String(), required=True),
+        "customer": pulsar.schema.String(required=not allows_null),
+        "items": pulsar.schema.Array(pulsar.schema.String(), required=not allows_null),
         "total": pulsar.schema.Double(required=True),
-    },
-)
+    }
+    return type("Order", (pulsar.schema.Record,), fields)
 
 
 def as_order(value: Any) -> Order:
@@ -115,11 +115,12 @@ class Pulsar:
     def __init__(self, server: Server) -> None:
         self.client = pulsar.Client(f"pulsar://{server.pulsar}", logger=logging.getLogger("pulsar"))
 
-    def typed(self, format: Format) -> tuple[Any, Any]:
+    def typed(self, format: Format, *, allows_null: bool = False) -> tuple[Any, Any]:
         """The schema, and the class of its values."""
         match format:
             case "json":
-                return pulsar.schema.JsonSchema(PulsarOrder), PulsarOrder
+                kind = pulsar_order(allows_null=allows_null)
+                return pulsar.schema.JsonSchema(kind), kind
             case "avro":
                 return pulsar.schema.AvroSchema(None, AVRO), dict
             case "protobuf":
@@ -133,7 +134,9 @@ class Pulsar:
         producer.close()
 
     def read(self, topic: str, format: Format, count: int) -> list[Order]:
-        consumer = self.client.subscribe(topic, "pulsar", schema=self.typed(format)[0], initial_position=pulsar.InitialPosition.Earliest)
+        # Java writes null for a field that is not primitive, so the server refuses a reader that cannot take it.
+        schema, _ = self.typed(format, allows_null=topic.endswith("-by-java"))
+        consumer = self.client.subscribe(topic, "pulsar", schema=schema, initial_position=pulsar.InitialPosition.Earliest)
         try:
             return [as_order(consumer.receive(TIMEOUT * 1000).value()) for _ in range(count)]
         finally:

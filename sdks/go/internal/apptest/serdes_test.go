@@ -2,6 +2,7 @@ package apptest
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -46,6 +47,20 @@ func TestJSONMatchesItsSchemaAndNeedsTheRequiredFields(t *testing.T) {
 	wantError(t, errorOf(client.Typed("trees", jsonserde.For[Tree]())), geminga.ReasonInvalidRequest, "jsonserde.WithSchema")
 	trees := must(client.Typed("trees", jsonserde.WithSchema[Tree](`{"type": "object"}`)))
 	want(t, len(must(trees.Decode(ctx, new(must(trees.Encode(ctx, Tree{make([]Tree, 2)}, nil))))).Children), 2)
+}
+
+func TestAJSONSchemaAllowsNullOnlyWhereItIsWritten(t *testing.T) {
+	type Shelf struct {
+		Rows   [][]string
+		Spare  *[]string
+		Photo  []byte
+		hidden []chan int
+	}
+	serde := jsonserde.For[Shelf]()
+	want(t, string(must(serde.Encode(Shelf{Rows: [][]string{nil}, hidden: nil}))), `{"Rows":[[]],"Spare":null,"Photo":""}`)
+	text := must(serde.Definition()).Schema.GetText()
+	want(t, strings.Count(text, `"null"`), 1)
+	want(t, strings.Contains(text, `"Spare":{"type":["null","array"]`), true)
 }
 
 func TestAvroResolvesTheWritersSchemaWithItsReferences(t *testing.T) {
