@@ -188,7 +188,8 @@ pub(crate) async fn choose_queues(
             record.event_time_ms = event_time_ms;
             record
         };
-        let plain = record_of(&message);
+        let mut plain = record_of(&message);
+        message.forget_publisher(&copies, &mut plain);
         let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
         // A length limit or a topic's quota can remove a message before its time. Only an exchange's delay outlasts that.
         let waits = own_ms > now_ms && is_marked(message.properties.headers.as_ref());

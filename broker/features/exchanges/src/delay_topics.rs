@@ -151,7 +151,7 @@ pub(crate) async fn route_due(
             continue;
         }
         dropped += u64::from(route.queues.is_empty());
-        message.forget_publisher(copies, &mut record);
+        message.forget_publisher(&copies, &mut record);
         for to in &route.queues {
             let schedule = Schedule { priority: to.priority_of(priority), ..schedule };
             let copy = RoutedDeadLetter { number, record: record.clone(), schedule };

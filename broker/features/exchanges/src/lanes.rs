@@ -79,7 +79,8 @@ pub(crate) async fn enqueue(
     is_answered: bool,
     Routed { queues, delay, lease }: Routed,
 ) -> Result<PendingConfirm, Refusal> {
-    let (ttl_ms, record) = (message.ttl_ms()?, message.record(copies));
+    let (ttl_ms, mut record) = (message.ttl_ms()?, message.record(copies));
+    message.forget_publisher(copies, &mut record);
     let trace = record.headers.get(TraceContext::HEADER);
     let trace = trace
         .filter(|trace| TraceContext::parse(trace).is_ok_and(|trace| trace.is_sampled()))

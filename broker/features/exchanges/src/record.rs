@@ -169,9 +169,9 @@ impl AmqpMessage {
     }
 
     /// Takes the publisher out of this message's record, so that the readers of a queue do not see its name.
-    pub(crate) fn forget_publisher(&self, copies: Copies, record: &mut Record) {
+    pub(crate) fn forget_publisher(&self, copies: &Copies, record: &mut Record) {
         if !copies.publisher.is_empty() {
-            let mut without = self.record(&Copies { publisher: Vec::new(), ..copies });
+            let mut without = self.record(&Copies { publisher: Vec::new(), ..copies.clone() });
             record.more_headers.retain(|header| header.name != ENVELOPE_HEADER);
             record.more_headers.extend(without.more_headers.pop());
         }

@@ -60,3 +60,26 @@ async fn a_due_message_waits_while_its_publisher_is_denied_a_queue_that_was_boun
     assert_eq!(delete_denials(&mut acl_admin(&cluster).await).await, 1);
     assert_eq!(bodies(&receive(cluster.broker(), &reader, "secret", 1).await), ["denied"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_the_due_copy_of_a_message_nor_the_undelayed_one_names_its_publisher() {
+    let cluster = Cluster::start_with(configure).await;
+    let app = user(&cluster, "app", MANAGE).await;
+    let mut later = ExchangeDeclaration { kind: "x-delayed-message".into(), ..direct("later") };
+    later.arguments.set("x-delayed-type", FieldValue::text("fanout"));
+    app.declare_exchange(later).await.expect("declared");
+    let onwards = Binding { to_exchange: true, ..binding("amq.fanout", "later", "") };
+    app.bind(onwards).await.expect("bound");
+    for (exchange, queue) in [("amq.fanout", "now"), ("later", "due")] {
+        app.declare_queue(durable(queue, &[])).await.expect("declared");
+        app.bind(binding(exchange, queue, "")).await.expect("bound");
+    }
+    let sent = delayed(message("amq.fanout", "", "body"), 1);
+    assert_eq!(app.publish(&sent, true).await.expect("accepted").await, RoutingOutcome::Stored);
+    for queue in ["now", "due"] {
+        let received = receive(cluster.broker(), &app, queue, 1).await.remove(0);
+        let headers = received.message.expect("a message").other_headers;
+        let [envelope] = &headers[..] else { panic!("{queue} has {headers:?}") };
+        assert!(!String::from_utf8_lossy(&envelope.value).contains("user:app"), "{queue}");
+    }
+}
