@@ -41,8 +41,7 @@ func newCall(ctx context.Context) *call {
 	return c
 }
 
-func (c *call) begin(messages []*Received) {
-	now := monotonic()
+func (c *call) begin(messages []*Received, now instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.number++

@@ -139,7 +139,7 @@ func (c *Client) Consumer(ctx context.Context, topic, subscription string, optio
 // Receive waits for the next message. If ctx ends first it returns ctx.Err(), and no message is lost. A permanent error is
 // returned once, or with prefetch once per segment after its messages. After that, and after Close, the error is [ErrClosed].
 func (c *Consumer) Receive(ctx context.Context) (*Received, error) {
-	return c.feed.receive(ctx, c.feed.choose(true), false)
+	return c.feed.receive(ctx, c.feed.choose(true), &waiter{places: 1})
 }
 
 // Messages yields what Receive returns. It ends after the error of ctx, and without an error when the consumer has ended.

@@ -27,10 +27,9 @@ func checkBatchSize(messagesMax int) error {
 }
 
 // receive waits for one message, from the worker unless that is nil.
-func (f *feed) receive(ctx context.Context, w *worker, isPool bool) (*Received, error) {
-	t := waiter{isPool: isPool, places: 1}
-	defer w.leave(&t)
-	return f.await(ctx, func() (*Received, *Error) { return f.takeFor(w, &t) })
+func (f *feed) receive(ctx context.Context, w *worker, t *waiter) (*Received, error) {
+	defer w.leave(t)
+	return f.await(ctx, func() (*Received, *Error) { return f.takeFor(w, t) })
 }
 
 func (f *feed) takeFor(w *worker, t *waiter) (*Received, *Error) {

@@ -87,7 +87,7 @@ func (c *Consumer) RunBatches(ctx context.Context, messagesMax int, wait time.Du
 	return r.run(ctx, orZero(options).StopTimeout, func(call *call) error {
 		batch, err := c.feed.gather(r.ctx, messagesMax, wait, true)
 		if err == nil {
-			r.call(call, func(ctx context.Context) error { return handler(ctx, slices.Clone(batch)) }, batch...)
+			r.call(call, monotonic(), func(ctx context.Context) error { return handler(ctx, slices.Clone(batch)) }, batch...)
 		}
 		return err
 	})
@@ -167,9 +167,10 @@ func (r *runner) work(c *call, next func(*call) error) {
 
 // nextJob handles one message of a Work stream.
 func (r *runner) nextJob(c *call) error {
-	m, err := r.consumer.feed.receive(r.ctx, r.worker, true)
+	t := waiter{isPool: true, places: 1}
+	m, err := r.consumer.feed.receive(r.ctx, r.worker, &t)
 	if err == nil {
-		r.call(c, func(ctx context.Context) error { return r.handler(ctx, m) }, m)
+		r.call(c, t.takenAt, func(ctx context.Context) error { return r.handler(ctx, m) }, m)
 	}
 	return err
 }
@@ -265,12 +266,12 @@ func (r *runner) handle(c *call, m *Received) {
 		held, admitted = s.begin(h, r.consumer.feed.keepTime())
 	}
 	if held { // else it was revoked while it waited, and comes again
-		r.call(c, func(ctx context.Context) error { return r.handler(ctx, m) }, m)
+		r.call(c, monotonic(), func(ctx context.Context) error { return r.handler(ctx, m) }, m)
 	}
 }
 
 // call runs a handler, and settles its messages by its result.
-func (r *runner) call(c *call, handler func(context.Context) error, messages ...*Received) {
+func (r *runner) call(c *call, now instant, handler func(context.Context) error, messages ...*Received) {
 	if r.ctx.Err() != nil {
 		r.finish(askGiveBack(0), messages)
 		return
@@ -278,7 +279,7 @@ func (r *runner) call(c *call, handler func(context.Context) error, messages ...
 	isolation.inWork.Add(1) // the handler can crash the process even after its message is settled or revoked
 	defer isolation.inWork.Add(-1)
 	err := errors.New("the handler has ended its goroutine")
-	c.begin(messages)
+	c.begin(messages, now)
 	processing := r.consumer.feed.processing
 	since := processing.begin()
 	defer func() {

@@ -28,7 +28,7 @@ func newWatched(kind SubscriptionType, limit time.Duration) *watched {
 	r := &runner{consumer: &Consumer{feed: p.feed}, worker: p.worker, workers: 2, ctx: context.Background(), stop: func() {}}
 	p.call = newWatchdog(r, 5*time.Second).calls[0]
 	p.message = p.deliver()
-	p.call.begin([]*Received{p.message})
+	p.call.begin([]*Received{p.message}, monotonic())
 	p.now = monotonic()
 	return p
 }

@@ -22,6 +22,8 @@ type waiter struct {
 	places, taken int
 	// isCounted: its places are in the worker's. isComplete: no further message can join its batch.
 	isCounted, isComplete bool
+	// takenAt is the time of the last take, which saves a pool one reading of the clock for each message.
+	takenAt instant
 }
 
 // worker is the state that the application's side shares with the goroutine of a Work stream (working.go).
@@ -87,7 +89,7 @@ func (w *worker) take(t *waiter) (*Received, *Error) {
 	w.count(t, false)
 	m := w.next(t, now)
 	if m != nil {
-		t.places, t.taken, w.pollsUntil = t.places-1, t.taken+1, 0
+		t.places, t.taken, t.takenAt, w.pollsUntil = t.places-1, t.taken+1, now, 0
 		j := m.hold.job
 		w.feed.consumed.add(j == &j.run.jobs[len(j.run.jobs)-1])
 	} else {
