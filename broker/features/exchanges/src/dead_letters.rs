@@ -179,13 +179,17 @@ pub(crate) async fn choose_queues(
                 false => Arc::new(delay_topics::named(namespace, topic)),
             });
         }
+        let publisher = declarer.as_ref().filter(|_| !waits_in.is_empty());
+        let publisher = publisher.map(|it| shared.core.names_of(it.caller())).unwrap_or_default();
+        let copies = Copies { publisher, ..copies };
         let record_of = |message: &AmqpMessage| {
             let mut record = message.record(&copies);
             record.value.take_if(|_| is_null);
             record.event_time_ms = event_time_ms;
             record
         };
-        let plain = record_of(&message);
+        let mut plain = record_of(&message);
+        message.forget_publisher(&copies, &mut plain);
         let delayed = delay.map(|delay| (record_of(&delay.marked(&message)), delay));
         // A length limit or a topic's quota can remove a message before its time. Only an exchange's delay outlasts that.
         let waits = own_ms > now_ms && is_marked(message.properties.headers.as_ref());

@@ -9,7 +9,7 @@ from typing import Any, Protocol, Self
 from google.protobuf.message import DecodeError
 
 from ._connections import Connections
-from ._errors import Damaged
+from ._errors import Damaged, Undecodable
 from ._failures import failures
 from ._holds import Hold
 from ._names import millis
@@ -63,7 +63,9 @@ class Origin:
 class Message:
     """A stored message."""
 
-    __slots__ = ("offset", "value", "is_null", "_encoded", "_record", "_origin", "_hold")
+    __slots__ = ("offset", "value", "is_null", "_encoded", "_record", "_origin", "_hold", "_consumer")
+    _consumer: object
+    """Keeps the consumer from being closed as garbage until the message is settled."""
 
     def __init__(self, origin: Origin, offset: int, encoded: bytes, hold: Hold | None = None) -> None:
         try:
@@ -78,6 +80,7 @@ class Message:
 
     @property
     def key(self) -> bytes | None:
+        """The key, if it has one."""
         return self._record.key if self._record.HasField("key") else None
 
     @property
@@ -101,6 +104,7 @@ class Message:
 
     @property
     def event_time_ms(self) -> int | None:
+        """The event time that it was sent with."""
         return self._record.event_time_ms if self._record.HasField("event_time_ms") else None
 
     @property
@@ -110,6 +114,7 @@ class Message:
 
     @property
     def priority(self) -> int:
+        """The priority that it was sent with; 0 is the lowest."""
         return self._origin.schedule(self.offset)[1]
 
     @property
@@ -120,18 +125,22 @@ class Message:
 
     @property
     def topic(self) -> str:
+        """The full name of its topic."""
         return self._origin.topic
 
     @property
     def segment(self) -> int:
+        """Its segment, within which `offset` counts."""
         return self._origin.segment
 
     @property
     def publish_time_ms(self) -> int:
+        """The time at which the broker stored it."""
         return self._origin.publish_time_ms
 
     @property
     def producer(self) -> str:
+        """The name of its producer."""
         return self._origin.producer
 
     def __repr__(self) -> str:
@@ -155,7 +164,10 @@ class Held(Message):
 
     def _settle(self, ask: Ask) -> Pending[None]:
         assert self._origin.settler is not None and self._hold is not None
-        return self._origin.settler.settle(self._hold, ask)
+        pending = self._origin.settler.settle(self._hold, ask)
+        if ask.verb != "extend":
+            self._consumer = None  # closing waits for the answer
+        return pending
 
     def _reply(self, value: Data | None, key: Data | None, headers: Headers | None) -> Coroutine[Any, Any, bool]:
         assert self._origin.settler is not None
@@ -167,6 +179,12 @@ class Held(Message):
             self._settle(ACCEPT if error is None else release_failed(error))
         if isinstance(error, Exception):  # not cancellation or Ctrl-C
             failures.tell(repr(self), self.attempt, error, with_traceback)
+
+
+def held_by[H: Held](consumer: object, messages: list[H]) -> list[H]:
+    for message in messages:
+        message._consumer = consumer
+    return messages
 
 
 def _shortened(reason: str) -> str:
@@ -200,6 +218,10 @@ def reject(reason: str) -> Ask:
 
 def reject_damaged(damage: Damaged) -> Ask:
     return reject(_shortened(f"it cannot be decoded: {damage}"))
+
+
+def reject_undecodable(error: Undecodable) -> Ask:
+    return reject(_shortened(str(error)))
 
 
 def extend(time: float) -> Ask:

@@ -6,6 +6,7 @@ import java.util.Map;
 /** A failed call. The subclass gives its outcome. */
 @SuppressWarnings("serial")
 public abstract sealed class GemingaException extends RuntimeException {
+    /** Whether the call may be repeated. */
     private final Retry retry;
 
     private GemingaException(String message, Retry retry, Throwable cause) {
@@ -33,9 +34,12 @@ public abstract sealed class GemingaException extends RuntimeException {
     }
 
     /** The server refused the call, or the SDK did in its place. */
-    public static final class Refused extends GemingaException {
+    public static sealed class Refused extends GemingaException {
+        /** The cause of the refusal. */
         private final Reason reason;
+        /** The facts that the server gave with it. */
         private final Map<String, String> details;
+        /** The pause that the server asks for. */
         private final Duration retryAfter;
 
         Refused(Reason reason, String message) {
@@ -56,6 +60,14 @@ public abstract sealed class GemingaException extends RuntimeException {
             retryAfter = original.retryAfter;
         }
 
+        private Refused(String damage, Throwable cause) {
+            super(damage, Retry.NEVER, cause);
+            reason = Reason.READ_DAMAGED;
+            details = Map.of();
+            retryAfter = Duration.ZERO;
+        }
+
+        /** Returns the reason, which {@code geminga explain} describes. */
         public Reason reason() {
             return reason;
         }
@@ -68,6 +80,13 @@ public abstract sealed class GemingaException extends RuntimeException {
         /** Returns the pause that the server suggests, or zero. */
         public Duration retryAfter() {
             return retryAfter;
+        }
+    }
+
+    /** A message or its value cannot be decoded, and another attempt would fail too. Its reason is {@link Reason#READ_DAMAGED}. */
+    public static final class Damaged extends Refused {
+        Damaged(String message, Throwable cause) {
+            super(Errors.printable(message), cause);
         }
     }
 
