@@ -18,7 +18,7 @@ use crate::{
     queue::check_applied,
 };
 
-/// Administrative calls. Each create is idempotent for equal parameters. Every call ends within the client's open timeout; a change
+/// Administrative calls. Each create is idempotent for equal parameters. Every attempt ends within the client's open timeout; a change
 /// whose call timed out may still take effect, and may be retried. A call that a broker refuses because it lacks the metadata
 /// store, stops or has stepped aside is repeated at the other configured servers.
 ///
@@ -125,6 +125,7 @@ mod half_messages;
 mod history;
 mod letters;
 mod mirrors;
+mod retried;
 mod transactions;
 mod usage;
 

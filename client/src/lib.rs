@@ -92,17 +92,22 @@ pub use consumer::{
 };
 pub use damage::Damage;
 pub use error::{Error, Refused};
+/// Every type of the administration API, such as the requests of the calls that handle one page.
+pub use geminga_proto::admin::v1 as admin_v1;
 pub use geminga_proto::{
     SUBJECT_HEADER,
-    admin::v1::DeadLetter,
+    admin::v1::{
+        CursorState, DeadLetter, DelayedMessage, DeleteTopicResponse, FoundMessage, SegmentState,
+        Subscription, Topic,
+    },
     index::PRIORITY_MAX,
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     outputs::OUTPUTS_MAX,
     reason::{Reason, Retry},
     txn::TxnId,
     v1::{
-        ExpiredAction, Overflow, Partitioner, QueueSettings, RetryPolicy, SubscriptionSettings,
-        SubscriptionType,
+        ExpiredAction, Layout, Overflow, Partitioner, QueueSettings, RetryPolicy,
+        SubscriptionSettings, SubscriptionType,
     },
 };
 pub use half::{Decision, HalfMessage, HalfProducer, HalfProducerBuilder};

@@ -10,7 +10,16 @@ impl Admin {
         self.connections.console()
     }
 
-    /// Dead letters of a subscription that were neither replayed nor discarded.
+    /// One page of the dead letters of a subscription that were neither replayed nor discarded. [`Self::dead_letters_of`] lists,
+    /// replays and discards over all pages, with retries.
+    pub async fn list_dead_letters(
+        &self,
+        request: pb::ListDeadLettersRequest,
+    ) -> Result<pb::ListDeadLettersResponse, Error> {
+        self.dead_letters(request).await
+    }
+
+    /// The same as [`Self::list_dead_letters`].
     pub async fn dead_letters(
         &self,
         request: pb::ListDeadLettersRequest,

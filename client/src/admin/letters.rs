@@ -1,18 +1,14 @@
 //! The dead letters of one subscription, over all pages and with retries.
 
-use std::time::Duration;
-
 use geminga_proto::{
     admin::v1::{self as pb, DeadLetter},
     names::SubscriptionName,
-    reason::{Reason, Retry},
+    reason::Reason,
 };
-use tokio::time::{Instant, sleep};
 
 use super::Admin;
 use crate::{error::Error, message::topic_name};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The largest page that the server gives.
 const PAGE_LETTERS: usize = 200;
 
@@ -74,7 +70,7 @@ impl Admin {
 }
 
 /// # Errors
-/// `INVALID_REQUEST` if the filter's list of ids is empty.
+/// `INVALID_REQUEST` if the filter's list of ids is empty, or if the filter of a replay or a discard has no condition.
 ///
 /// Each page is retried until the client's open timeout. A call that fails may have handled some dead letters, and may be repeated.
 impl DeadLetters {
@@ -90,7 +86,7 @@ impl DeadLetters {
         let (mut all, mut request) = (Vec::new(), self.listing()?);
         while all.len() < max {
             request.page_size = (max - all.len()).min(PAGE_LETTERS) as u32;
-            let page = self.retried(|| self.admin.dead_letters(request.clone())).await?;
+            let page = self.admin.retried(|| self.admin.dead_letters(request.clone())).await?;
             all.extend(page.letters);
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
@@ -103,14 +99,15 @@ impl DeadLetters {
     /// Redelivers them to their subscription, each once, and returns their number.
     pub async fn replay(&self) -> Result<u64, Error> {
         // A server that would ignore the filter refuses this.
-        let probe = pb::ListDeadLettersRequest { page_size: 1, ..self.listing()? };
-        self.retried(|| self.admin.dead_letters(probe.clone())).await?;
+        let probe = pb::ListDeadLettersRequest { page_size: 1, ..self.changing()? };
+        self.admin.retried(|| self.admin.dead_letters(probe.clone())).await?;
         let pb::ListDeadLettersRequest { topic, subscription, filter, .. } = probe;
         let mut request =
             pb::ReplayDeadLettersRequest { topic, subscription, filter, ..Default::default() };
         let mut replayed = 0;
         loop {
-            let page = self.retried(|| self.admin.replay_dead_letters(request.clone())).await?;
+            let page =
+                self.admin.retried(|| self.admin.replay_dead_letters(request.clone())).await?;
             replayed += page.replayed;
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
@@ -122,13 +119,14 @@ impl DeadLetters {
     /// Removes them without a delivery, and returns their number.
     pub async fn discard(&self) -> Result<u64, Error> {
         let pb::ListDeadLettersRequest { topic, subscription, filter, page_token, .. } =
-            self.listing()?;
+            self.changing()?;
         let all = filter.is_none();
         let mut request =
             pb::DiscardDeadLettersRequest { topic, subscription, filter, all, page_token };
         let mut discarded = 0;
         loop {
-            let page = self.retried(|| self.admin.discard_dead_letters(request.clone())).await?;
+            let page =
+                self.admin.retried(|| self.admin.discard_dead_letters(request.clone())).await?;
             discarded += page.discarded;
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
@@ -146,17 +144,12 @@ impl DeadLetters {
         })
     }
 
-    async fn retried<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        let deadline = Instant::now() + self.admin.timeout;
-        loop {
-            match call().await {
-                Err(error) if error.retry() != Retry::Never && Instant::now() < deadline => {}
-                answer => return answer,
-            }
-            sleep(RETRY_PAUSE).await;
+    /// A filter without a condition is likely a mistake, and would change every dead letter.
+    fn changing(&self) -> Result<pb::ListDeadLettersRequest, Error> {
+        if self.filter == Some(DeadLetterFilter::default()) {
+            let words = "the filter has no condition; give it one, or give no filter for all";
+            return Err(Error::refused(Reason::InvalidRequest, words));
         }
+        self.listing()
     }
 }

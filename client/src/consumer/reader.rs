@@ -72,9 +72,15 @@ impl ReaderBuilder {
 
     /// The start position. Default: the oldest retained message.
     #[must_use]
-    pub fn from(mut self, from: Position) -> Self {
-        self.from = from;
+    pub fn start(mut self, start: Position) -> Self {
+        self.from = start;
         self
+    }
+
+    /// The same as [`Self::start`].
+    #[must_use]
+    pub fn from(self, from: Position) -> Self {
+        self.start(from)
     }
 
     /// Reads only the latest message of each key below a segment's compaction horizon, and every message above it. Below the

@@ -30,7 +30,7 @@ pub(crate) type Decoders<T> = Mutex<BTreeMap<Key, Arc<Decoder<T>>>>;
 pub enum DecodeError {
     /// The value is at fault, and another attempt would fail too. Reject the message.
     #[error("the value cannot be decoded: {0}")]
-    Value(String),
+    Undecodable(String),
     /// The registry did not answer, or does not serve this client. The value may be good, so try again later.
     #[error("the value's schema cannot be read: {0}")]
     Registry(Error),
@@ -41,14 +41,14 @@ impl DecodeError {
         let is_unknown =
             matches!(error.reason(), Some(Reason::SchemaNotFound | Reason::SubjectNotFound));
         match error {
-            Error::Damaged(words) => Self::Value(words),
-            error if is_unknown => Self::Value(error.to_string()),
+            Error::Damaged(words) => Self::Undecodable(words),
+            error if is_unknown => Self::Undecodable(error.to_string()),
             error => Self::Registry(error),
         }
     }
 
     fn of_value(cause: Cause) -> Self {
-        Self::Value(cause.to_string())
+        Self::Undecodable(cause.to_string())
     }
 }
 
@@ -59,7 +59,7 @@ impl<S: Serde> Typed<S> {
     /// The value is at fault, or the registry has not given its schema within the client's open timeout.
     pub async fn decode(&self, record: &Record) -> Result<S::Value, DecodeError> {
         let Some(value) = &record.value else {
-            let null = || DecodeError::Value("it is null (a tombstone)".into());
+            let null = || DecodeError::Undecodable("it is null (a tombstone)".into());
             return self.0.serde.tombstone().ok_or_else(null);
         };
         let payload = self.0.registry.value_of(record).await.map_err(DecodeError::of_registry)?;

@@ -139,7 +139,7 @@ rows! {
         a_frozen_server_is_not_left_for_one_that_is_not_serving + streams,
         a_refused_watch_moves_on_and_streams_that_work_stay + streams,
         an_owner_without_metadata_is_reached_by_relay + streams,
-        refusals_cost_a_server_one_new_connection_a_second + streams,
+        refusals_cost_a_server_one_new_connection_a_second,
         a_frozen_first_server_is_left_for_the_owner_that_the_second_names + streams,
         a_slow_owner_keeps_its_streams_while_a_second_server_is_followed + streams,
         a_frozen_relay_behind_a_load_balancer_is_closed_and_replaced + streams,

@@ -98,7 +98,7 @@ async fn read_history(client: &Client) -> Result<(), Error> {
     for event in ["opened", "paid"] {
         producer.send(Message::new(event)).await?.await?;
     }
-    let mut reader = client.reader("history").from(Position::Offset(1)).build().await?;
+    let mut reader = client.reader("history").start(Position::Offset(1)).build().await?;
     let event = reader.next().await.ok_or(Error::Closed)??;
     assert_eq!(event.value, "paid");
     Ok(())
@@ -127,6 +127,6 @@ async fn test_an_application(path: &str) -> Result<(), Error> {
 
     let builder = testing::standalone().resources("{kind: Topic, metadata: {name: orders}}");
     let server = builder.executable(path).start().await.expect("it starts"); // path is optional
-    server.client().admin().topic(&topic_name("orders")?).await?;
+    server.client().admin().describe_topic(&topic_name("orders")?).await?;
     Ok(())
 }

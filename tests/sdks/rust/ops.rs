@@ -379,7 +379,7 @@ async fn producer(client: &Client, fields: &Fields) -> Result<Producer, Error> {
 async fn source(client: &Client, fields: &Fields) -> Result<Source, Error> {
     let topic = fields.name("topic");
     if fields.name("op") == "reader" {
-        let reader = client.reader(topic).from(fields.position("from"));
+        let reader = client.reader(topic).start(fields.position("from"));
         let reader = set(reader, fields.text("filter"), |b, filter| b.filter(filter));
         return Ok(Source::Reader(reader.build().await?));
     }
@@ -414,7 +414,7 @@ async fn administer(client: &Client, fields: &Fields) -> Done {
         "skip_barrier" => drop(admin.skip_barrier(&topic()?, &subscription()?, None).await?),
         "delete_topic" => admin.delete_topic(&topic()?).await?,
         "list_topics" => {
-            let topics = admin.topics(&namespace_name(fields.name("namespace"))?).await?;
+            let topics = admin.list_topics(&namespace_name(fields.name("namespace"))?).await?;
             let names: Vec<_> = topics.into_iter().map(|topic| topic.name).collect();
             return Ok(json!({"topics": names}));
         }

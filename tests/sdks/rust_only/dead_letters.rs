@@ -1,7 +1,10 @@
 //! The administration of dead letters.
 
 use futures::StreamExt;
-use geminga_client::{DeadLetterFilter, Message, Reason};
+use geminga_client::{
+    DeadLetterFilter, Message, Reason, Subscription, SubscriptionName,
+    admin_v1::ListDeadLettersRequest, topic_name,
+};
 
 use super::{Tested, billing, listed, server};
 
@@ -24,12 +27,22 @@ pub(super) async fn dead_letters_are_listed_replayed_and_discarded_over_all_page
     assert!(listed(&letters, COUNT).await?.iter().all(|letter| letter.reason.contains("bad")));
     assert_eq!(letters.list(3).await?.len(), 3);
 
+    let (admin, orders) = (client.admin(), topic_name("orders")?);
+    let name = SubscriptionName::parse("billing")?;
+    let described: Subscription = admin.describe_subscription(&orders, &name).await?;
+    assert_eq!(admin.list_subscriptions(&orders).await?[0].id, described.id);
+    let (topic, subscription) = (orders.to_string(), name.to_string());
+    let page = ListDeadLettersRequest { topic, subscription, page_size: 3, ..Default::default() };
+    assert_eq!(admin.list_dead_letters(page).await?.letters.len(), 3);
+
     let no_id =
         DeadLetterFilter { ids: Some(Vec::new()), reason: "bad".into(), ..Default::default() };
     let none = letters.clone().filter(no_id);
-    let refusals = [none.replay().await, none.discard().await];
+    let blank = letters.clone().filter(DeadLetterFilter::default());
+    let refusals =
+        [none.replay().await, none.discard().await, blank.replay().await, blank.discard().await];
     for refusal in refusals {
-        assert_eq!(refusal.expect_err("no id").reason(), Some(Reason::InvalidRequest));
+        assert_eq!(refusal.expect_err("no condition").reason(), Some(Reason::InvalidRequest));
     }
 
     let seventh = DeadLetterFilter { key: Some("7".into()), ..Default::default() };

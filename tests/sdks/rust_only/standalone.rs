@@ -9,8 +9,11 @@ pub(super) async fn a_standalone_for_tests_applies_its_resources_and_ends_on_clo
     let resources = "kind: Topic\nmetadata: {name: orders}\nspec: {segments: 2}\n";
     let (first, second) = (server().resources(resources).start().await?, server().start().await?);
     let orders = topic_name("orders")?;
-    first.client().admin().topic(&orders).await?;
-    assert!(second.client().admin().topic(&orders).await.is_err(), "each has its own data");
+    first.client().admin().describe_topic(&orders).await?;
+    assert!(
+        second.client().admin().describe_topic(&orders).await.is_err(),
+        "each has its own data"
+    );
 
     let mut connection = TcpStream::connect(first.address().trim_start_matches("http://")).await?;
     first.close()?;

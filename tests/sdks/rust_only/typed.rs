@@ -27,7 +27,7 @@ fn order(id: i64) -> Order {
 /// The reason why the value is at fault.
 async fn fault<S: Serde>(typed: &Typed<S>, record: &Record) -> String {
     match typed.decode(record).await {
-        Err(DecodeError::Value(reason)) => reason,
+        Err(DecodeError::Undecodable(reason)) => reason,
         Err(error) => panic!("{error}"),
         Ok(_) => panic!("{record:?} was decoded"),
     }
