@@ -34,6 +34,11 @@ func administer[Reply any, P interface {
 	return reply, nil
 }
 
+func (a Admin) retried(ctx context.Context, method string, request, reply proto.Message) error {
+	_, err := a.client.call(ctx, a.client.openTimeout, method, request, reply)
+	return err
+}
+
 // listing gathers all pages.
 func listing[T any](page func(token string) (items []*T, next string, err error)) (all []*T, _ error) {
 	token := ""
@@ -116,12 +121,12 @@ const (
 )
 
 // CreateTopic creates a topic with so many segments; 0 is one.
-func (a Admin) CreateTopic(ctx context.Context, topic string, segments uint32) (*adminv1.Topic, error) {
+func (a Admin) CreateTopic(ctx context.Context, topic string, segments uint32) (*Topic, error) {
 	return a.CreateTopicAs(ctx, topic, segments, PartitionerRanges)
 }
 
 // CreateTopicAs is CreateTopic with this partitioner.
-func (a Admin) CreateTopicAs(ctx context.Context, topic string, segments uint32, partitioner Partitioner) (*adminv1.Topic, error) {
+func (a Admin) CreateTopicAs(ctx context.Context, topic string, segments uint32, partitioner Partitioner) (*Topic, error) {
 	topic, err := fullTopic(topic)
 	if err != nil {
 		return nil, err
@@ -136,16 +141,16 @@ func (a Admin) CreateTopicAs(ctx context.Context, topic string, segments uint32,
 
 // GrowTopic gives a topic more segments, so many in all. With [PartitionerRanges] it splits the widest ranges, which keeps the order per
 // key. With another partitioner keys move and stored messages do not: order per key does not hold across the change.
-func (a Admin) GrowTopic(ctx context.Context, topic string, segments uint32) (*adminv1.Topic, error) {
+func (a Admin) GrowTopic(ctx context.Context, topic string, segments uint32) (*Topic, error) {
 	return a.growTopic(ctx, topic, segments, false)
 }
 
 // GrowTopicUnordered is [Admin.GrowTopic], but it also splits where that would fail with [ReasonOrderAtRisk].
-func (a Admin) GrowTopicUnordered(ctx context.Context, topic string, segments uint32) (*adminv1.Topic, error) {
+func (a Admin) GrowTopicUnordered(ctx context.Context, topic string, segments uint32) (*Topic, error) {
 	return a.growTopic(ctx, topic, segments, true)
 }
 
-func (a Admin) growTopic(ctx context.Context, topic string, segments uint32, unordered bool) (*adminv1.Topic, error) {
+func (a Admin) growTopic(ctx context.Context, topic string, segments uint32, unordered bool) (*Topic, error) {
 	topic, err := fullTopic(topic)
 	if err != nil {
 		return nil, err
@@ -156,7 +161,7 @@ func (a Admin) growTopic(ctx context.Context, topic string, segments uint32, uno
 
 // SetStrictPublish sets whether the topic's rules for keys, sizes, timestamps and tombstones bind the publishers of every protocol, or
 // only Kafka's.
-func (a Admin) SetStrictPublish(ctx context.Context, topic string, isStrict bool) (*adminv1.Topic, error) {
+func (a Admin) SetStrictPublish(ctx context.Context, topic string, isStrict bool) (*Topic, error) {
 	topic, err := fullTopic(topic)
 	if err != nil {
 		return nil, err
@@ -176,7 +181,7 @@ type SplitOptions struct {
 }
 
 // SplitSegment gives the upper part of a segment's hash range to a new segment, and keeps the order per key.
-func (a Admin) SplitSegment(ctx context.Context, topic string, segment uint32, options *SplitOptions) (*adminv1.SplitSegmentResponse, error) {
+func (a Admin) SplitSegment(ctx context.Context, topic string, segment uint32, options *SplitOptions) (*SplitSegmentResponse, error) {
 	topic, err := fullTopic(topic)
 	if err != nil {
 		return nil, err
@@ -184,25 +189,6 @@ func (a Admin) SplitSegment(ctx context.Context, topic string, segment uint32, o
 	o := orZero(options)
 	request := &adminv1.SplitSegmentRequest{Name: topic, Segment: segment, At: o.At, DryRun: o.DryRun, Unordered: o.Unordered}
 	return administer[adminv1.SplitSegmentResponse](ctx, a, adminv1.Admin_SplitSegment_FullMethodName, request)
-}
-
-// Topics lists those of a namespace.
-func (a Admin) Topics(ctx context.Context, namespace string) ([]*adminv1.Topic, error) {
-	return listing(func(token string) ([]*adminv1.Topic, string, error) {
-		request := &adminv1.ListTopicsRequest{Namespace: namespace, PageSize: pageItems, PageToken: token}
-		page, err := administer[adminv1.ListTopicsResponse](ctx, a, adminv1.Admin_ListTopics_FullMethodName, request)
-		return page.GetTopics(), page.GetNextPageToken(), err
-	})
-}
-
-// Topic describes a topic and its segments.
-func (a Admin) Topic(ctx context.Context, topic string) (*adminv1.Topic, error) {
-	topic, err := fullTopic(topic)
-	if err != nil {
-		return nil, err
-	}
-	request := &adminv1.DescribeTopicRequest{Name: topic}
-	return administer[adminv1.Topic](ctx, a, adminv1.Admin_DescribeTopic_FullMethodName, request)
 }
 
 // DeleteTopic deletes a topic with its messages and subscriptions.
@@ -216,14 +202,14 @@ func (a Admin) DeleteTopic(ctx context.Context, topic string) error {
 }
 
 // CreateSubscription creates a subscription; without a start, at the latest message.
-func (a Admin) CreateSubscription(ctx context.Context, topic, name string, start Start, settings Settings) (*adminv1.Subscription, error) {
+func (a Admin) CreateSubscription(ctx context.Context, topic, name string, start Start, settings Settings) (*Subscription, error) {
 	return a.CreateSubscriptionWith(ctx, topic, name, start, settings, QueueSettings{})
 }
 
 // CreateSubscriptionWith also sets a filter, priorities, expiry or length limits. A syntax error is [ReasonInvalidFilter].
 func (a Admin) CreateSubscriptionWith(
 	ctx context.Context, topic, name string, start Start, settings Settings, queue QueueSettings,
-) (*adminv1.Subscription, error) {
+) (*Subscription, error) {
 	topic, err := subscriptionOf(topic, name)
 	if err != nil {
 		return nil, err
@@ -235,7 +221,7 @@ func (a Admin) CreateSubscriptionWith(
 	return a.configure(ctx, adminv1.Admin_CreateSubscription_FullMethodName, request, request.Queue)
 }
 
-func (a Admin) configure(ctx context.Context, method string, request proto.Message, queue *pb.QueueSettings) (*adminv1.Subscription, error) {
+func (a Admin) configure(ctx context.Context, method string, request proto.Message, queue *pb.QueueSettings) (*Subscription, error) {
 	subscription, err := administer[adminv1.Subscription](ctx, a, method, request)
 	if err != nil {
 		return nil, err
@@ -248,16 +234,16 @@ func (a Admin) configure(ctx context.Context, method string, request proto.Messa
 
 // UpdateSubscription replaces the retry policy and the lease; the type and the queue settings stay. To change single fields, use
 // [Admin.UpdateSubscriptionFields].
-func (a Admin) UpdateSubscription(ctx context.Context, topic, name string, settings Settings) (*adminv1.Subscription, error) {
+func (a Admin) UpdateSubscription(ctx context.Context, topic, name string, settings Settings) (*Subscription, error) {
 	return a.update(ctx, topic, name, settings, nil)
 }
 
 // UpdateSubscriptionWith also replaces all queue settings. A new filter applies to the messages that are neither settled nor held.
-func (a Admin) UpdateSubscriptionWith(ctx context.Context, topic, name string, settings Settings, queue QueueSettings) (*adminv1.Subscription, error) {
+func (a Admin) UpdateSubscriptionWith(ctx context.Context, topic, name string, settings Settings, queue QueueSettings) (*Subscription, error) {
 	return a.update(ctx, topic, name, settings, queue.frame())
 }
 
-func (a Admin) update(ctx context.Context, topic, name string, settings Settings, queue *pb.QueueSettings) (*adminv1.Subscription, error) {
+func (a Admin) update(ctx context.Context, topic, name string, settings Settings, queue *pb.QueueSettings) (*Subscription, error) {
 	topic, err := subscriptionOf(topic, name)
 	if err != nil {
 		return nil, err
@@ -289,38 +275,10 @@ func (a Admin) SkipBarrier(ctx context.Context, topic, name string) ([]uint32, e
 	return reply.GetSegments(), err
 }
 
-// Subscriptions lists those of a topic.
-func (a Admin) Subscriptions(ctx context.Context, topic string) ([]*adminv1.Subscription, error) {
-	topic, err := fullTopic(topic)
-	if err != nil {
-		return nil, err
-	}
-	return listing(func(token string) ([]*adminv1.Subscription, string, error) {
-		request := &adminv1.ListSubscriptionsRequest{Topic: topic, PageSize: pageItems, PageToken: token}
-		page, err := administer[adminv1.ListSubscriptionsResponse](ctx, a, adminv1.Admin_ListSubscriptions_FullMethodName, request)
-		return page.GetSubscriptions(), page.GetNextPageToken(), err
-	})
-}
-
-// Subscription describes a subscription, with its backlog on each segment.
-func (a Admin) Subscription(ctx context.Context, topic, name string) (*adminv1.Subscription, error) {
-	topic, err := subscriptionOf(topic, name)
-	if err != nil {
-		return nil, err
-	}
-	request := &adminv1.DescribeSubscriptionRequest{Topic: topic, Name: name}
-	return administer[adminv1.Subscription](ctx, a, adminv1.Admin_DescribeSubscription_FullMethodName, request)
-}
-
 // Backlog returns the number of a subscription's unsettled messages, in all segments. It is retried until the client's open timeout.
 func (a Admin) Backlog(ctx context.Context, topic, name string) (messages uint64, _ error) {
-	topic, err := subscriptionOf(topic, name)
+	described, err := a.DescribeSubscription(ctx, topic, name)
 	if err != nil {
-		return 0, err
-	}
-	var described adminv1.Subscription
-	request := &adminv1.DescribeSubscriptionRequest{Topic: topic, Name: name}
-	if err := a.retried(ctx, adminv1.Admin_DescribeSubscription_FullMethodName, request, &described); err != nil {
 		return 0, err
 	}
 	for _, cursor := range described.Cursors {

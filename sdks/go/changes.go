@@ -24,7 +24,7 @@ type SubscriptionChanges struct {
 }
 
 // UpdateSubscriptionFields changes the fields that are set, and keeps all others. Below feature level 17 it may undo a concurrent update.
-func (a Admin) UpdateSubscriptionFields(ctx context.Context, topic, name string, changes SubscriptionChanges) (*adminv1.Subscription, error) {
+func (a Admin) UpdateSubscriptionFields(ctx context.Context, topic, name string, changes SubscriptionChanges) (*Subscription, error) {
 	stored, err := a.Subscription(ctx, topic, name)
 	if err != nil || changes == (SubscriptionChanges{}) {
 		return stored, err

@@ -269,6 +269,8 @@ func TestAdminPeekAndExplainReachTheirCalls(t *testing.T) {
 	want(t, must(admin.Namespaces(ctx, "a"))[0].Name, must(admin.Namespace(ctx, "a/b")).Name)
 	want(t, must(admin.Topics(ctx, "a/b"))[0].Id, must(admin.Topic(ctx, "a/b/c")).Id)
 	want(t, must(admin.Subscriptions(ctx, "a/b/c"))[0].Settings.Retry.AttemptsMax, 3)
+	want(t, must(admin.ListTopics(ctx, "a/b"))[0].Id, must(admin.DescribeTopic(ctx, "a/b/c")).Id)
+	want(t, must(admin.ListSubscriptions(ctx, "a/b/c"))[0].Name, must(admin.DescribeSubscription(ctx, "a/b/c", "s")).Name)
 	want(t, must(admin.Policies(ctx, "a/b/c")).Effective.GetTtlMs(), 1e9)
 	must(admin.CreateSubscription(ctx, "a/b/c", "typed", geminga.StartEarliest, geminga.Settings{}))
 	shared := geminga.Shared
@@ -377,6 +379,8 @@ func TestAReaderFromTheEndOfAnEmptyTopicMissesNothingOverABreak(t *testing.T) {
 	s := startServer(t)
 	ctx, client := connect(t, s.address, nil)
 	must(client.Admin().CreateTopic(ctx, "t", 1))
+	_, refused := client.Reader(ctx, "t", &geminga.ReaderOptions{Start: geminga.AtOffset(1), From: geminga.Latest()})
+	wantError(t, refused, geminga.ReasonInvalidRequest)
 	reader := must(client.Reader(ctx, "t", &geminga.ReaderOptions{From: geminga.Latest()}))
 	// The first message is stored while the server is on another port.
 	s.kill()
@@ -386,7 +390,13 @@ func TestAReaderFromTheEndOfAnEmptyTopicMissesNothingOverABreak(t *testing.T) {
 	_, other := connect(t, s.address, nil)
 	publish(ctx, other, 1, 1)
 	s.kill()
+	described := make(chan error, 1)
+	go func() { // it waits for the server too
+		_, err := client.Admin().DescribeTopic(ctx, "t")
+		described <- err
+	}()
 	s.address = address
 	s.start()
+	check(<-described)
 	want(t, must(reader.Receive(ctx)).ID.Offset, 0)
 }

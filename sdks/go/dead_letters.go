@@ -61,9 +61,9 @@ func (f *DeadLetterFilter) frame() *adminv1.DeadLetterFilter {
 	return frame
 }
 
-// DeadLetters lists at most so many dead letters of a subscription: by segment, the oldest first. Each page is retried until the
+// ListDeadLetters lists at most so many dead letters of a subscription: by segment, the oldest first. Each page is retried until the
 // client's open timeout.
-func (a Admin) DeadLetters(ctx context.Context, topic, subscription string, lettersMax int, filter *DeadLetterFilter) ([]*DeadLetter, error) {
+func (a Admin) ListDeadLetters(ctx context.Context, topic, subscription string, lettersMax int, filter *DeadLetterFilter) ([]*DeadLetter, error) {
 	topic, err := subscriptionOf(topic, subscription)
 	if err != nil || filter.selectsNone() {
 		return nil, err
@@ -115,7 +115,7 @@ func (a Admin) ReplayDeadLetters(ctx context.Context, topic, subscription string
 	if filter != nil && proto.Size(filter.frame()) == 0 { // such as a slice of ids to which nothing was appended
 		return 0, refusal(ReasonInvalidRequest, "the filter has no condition: set one, or pass nil to replay all dead letters")
 	}
-	if _, err := a.DeadLetters(ctx, topic, subscription, 1, filter); err != nil { // a server that would ignore the filter refuses this
+	if _, err := a.ListDeadLetters(ctx, topic, subscription, 1, filter); err != nil { // a server that would ignore the filter refuses this
 		return 0, err
 	}
 	request := &adminv1.ReplayDeadLettersRequest{Topic: topic, Subscription: subscription, Filter: filter.frame()}
@@ -147,9 +147,4 @@ func (a Admin) DiscardDeadLetters(ctx context.Context, topic, subscription strin
 			return discarded, nil
 		}
 	}
-}
-
-func (a Admin) retried(ctx context.Context, method string, request, reply proto.Message) error {
-	_, err := a.client.call(ctx, a.client.openTimeout, method, request, reply)
-	return err
 }

@@ -24,10 +24,10 @@ func TestDeadLettersAreListedOverPagesReplayedAndDiscarded(t *testing.T) {
 	for range count {
 		must(written.Receive(ctx))
 	}
-	want(t, len(must(admin.DeadLetters(ctx, "t", "s", 1000, nil))), count)
-	want(t, len(must(admin.DeadLetters(ctx, "t", "s", 205, nil))), 205)
-	want(t, len(must(admin.DeadLetters(ctx, "t", "s", 1, &geminga.DeadLetterFilter{Since: time.Now().Add(time.Hour)}))), 0)
-	letter := must(admin.DeadLetters(ctx, "t", "s", 10, &geminga.DeadLetterFilter{Reason: "bad 7."}))[0]
+	want(t, len(must(admin.ListDeadLetters(ctx, "t", "s", 1000, nil))), count)
+	want(t, len(must(admin.ListDeadLetters(ctx, "t", "s", 205, nil))), 205)
+	want(t, len(must(admin.ListDeadLetters(ctx, "t", "s", 1, &geminga.DeadLetterFilter{Since: time.Now().Add(time.Hour)}))), 0)
+	letter := must(admin.ListDeadLetters(ctx, "t", "s", 10, &geminga.DeadLetterFilter{Reason: "bad 7."}))[0]
 	want(t, fmt.Sprintln(string(letter.Key), string(letter.Value), letter.Origin, letter.Attempts), "7 7 0:7 1\n")
 
 	none := &geminga.DeadLetterFilter{IDs: []geminga.ID{}}
@@ -40,9 +40,9 @@ func TestDeadLettersAreListedOverPagesReplayedAndDiscarded(t *testing.T) {
 	wantError(t, err, geminga.ReasonInvalidRequest)
 	want(t, must(admin.DiscardDeadLetters(ctx, "t", "s", &geminga.DeadLetterFilter{Key: new("8")})), 1)
 	want(t, must(admin.DiscardDeadLetters(ctx, "t", "s", nil)), count-2)
-	want(t, len(must(admin.DeadLetters(ctx, "t", "s", 1, nil))), 0)
+	want(t, len(must(admin.ListDeadLetters(ctx, "t", "s", 1, nil))), 0)
 
-	_, err = admin.DeadLetters(ctx, "t", "s", 0, nil)
+	_, err = admin.ListDeadLetters(ctx, "t", "s", 0, nil)
 	wantError(t, err, geminga.ReasonInvalidRequest)
 	_, err = admin.Backlog(ctx, "t", "missing")
 	wantError(t, err, geminga.ReasonSubscriptionNotFound)

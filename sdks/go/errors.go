@@ -31,6 +31,8 @@ const (
 	ErrClosed Kind = "closed"
 	// ErrDamaged: what the server sent cannot be decoded.
 	ErrDamaged Kind = "damaged"
+	// ErrUndecodable: a [Typed] cannot decode the message's value, and another attempt would fail too.
+	ErrUndecodable Kind = "undecodable"
 )
 
 func (k Kind) Error() string { return string(k) }

@@ -1,6 +1,7 @@
 package geminga
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"time"
@@ -49,8 +50,10 @@ func (p Position) frame() *pb.ReadFrom {
 
 // ReaderOptions are the settings of a [Reader].
 type ReaderOptions struct {
-	// From is where reading begins. Default: with the oldest message kept. A segment that the topic gains later is read from its
+	// Start is where reading begins. Default: with the oldest message kept. A segment that the topic gains later is read from its
 	// first message.
+	Start Position
+	// From is the older name of Start. Set only one of them.
 	From Position
 	// Compacted reads, below a segment's compaction horizon, only the latest message of each key.
 	Compacted bool
@@ -72,8 +75,12 @@ func (c *Client) Reader(ctx context.Context, topic string, options *ReaderOption
 	if err != nil {
 		return nil, err
 	}
+	start := cmp.Or(o.Start, o.From)
+	if o.From != (Position{}) && o.From != start {
+		return nil, refusal(ReasonInvalidRequest, "the reader's Start and From differ: set only Start")
+	}
 	name, _ := consumerName("") // a random one is valid
-	open := &pb.OpenConsume{ConsumerName: name, Reader: o.From.frame(), Compacted: o.Compacted, Filter: o.Filter}
+	open := &pb.OpenConsume{ConsumerName: name, Reader: start.frame(), Compacted: o.Compacted, Filter: o.Filter}
 	f := &feed{topic: topic, isReader: true, window: newWindow(o.WindowMessages, o.WindowBytes), open: open}
 	if err := f.start(ctx, c, o.Segments, false); err != nil {
 		return nil, err

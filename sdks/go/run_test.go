@@ -160,7 +160,7 @@ func TestTheErrorOrPanicOfAHandlerIsInTheDeadLetter(t *testing.T) {
 	ctx, client := served(t)
 	publish(ctx, client, 2, 2)
 	must(client.Admin().CreateTopic(ctx, "t~s~dlq", 1))
-	letters := must(client.Reader(ctx, "t~s~dlq", &geminga.ReaderOptions{From: geminga.AtOffset(0)}))
+	letters := must(client.Reader(ctx, "t~s~dlq", &geminga.ReaderOptions{Start: geminga.AtOffset(0)}))
 	consumer := subscribe(ctx, client, geminga.Settings{Type: geminga.Shared, AttemptsMax: 1})
 	ended := make(chan error)
 	go func() {

@@ -14,7 +14,7 @@ import (
 func outputIs(ctx context.Context, t *testing.T, client *geminga.Client, values ...string) {
 	t.Helper()
 	must(must(client.Producer(ctx, "out", nil)).Send(ctx, geminga.Message{Value: []byte("end")}))
-	reader := must(client.Reader(ctx, "out", &geminga.ReaderOptions{From: geminga.Earliest()}))
+	reader := must(client.Reader(ctx, "out", &geminga.ReaderOptions{Start: geminga.Earliest()}))
 	for _, value := range append(values, "end") {
 		want(t, string(must(reader.Receive(ctx)).Value), value)
 	}

@@ -21,8 +21,8 @@ type decoderKey struct {
 
 // Decode returns the value of a consumer's or a reader's message, and settles nothing.
 //
-// [ErrDamaged] means that the value is at fault, and that another attempt would fail too: reject the message. Any other error is that
-// of the registry, which has not given the schema within the client's open timeout. The value may be good, so try again later.
+// [ErrUndecodable] means that the value is at fault, and that another attempt would fail too: reject the message. Any other error is
+// that of the registry, which has not given the schema within the client's open timeout. The value may be good, so try again later.
 func (t *Typed[T]) Decode(ctx context.Context, m *Message) (value T, _ error) {
 	if m.Value == nil {
 		if t.nullable != nil {
@@ -50,7 +50,7 @@ func (t *Typed[T]) Decode(ctx context.Context, m *Message) (value T, _ error) {
 }
 
 func undecodable(cause string) *Error {
-	return failure(ErrDamaged, "the value cannot be decoded: %s", cause)
+	return failure(ErrUndecodable, "the value cannot be decoded: %s", cause)
 }
 
 // ofRegistry blames the value if it names a schema that does not exist, or names it wrongly.

@@ -108,7 +108,7 @@ func (t *Typed[T]) decodeAll(ctx context.Context, messages []*Received) (decoded
 		switch value, err := t.Decode(ctx, &m.Message); {
 		case err == nil:
 			decoded = append(decoded, Decoded[T]{value, m})
-		case errors.Is(err, ErrDamaged):
+		case errors.Is(err, ErrUndecodable):
 			rejects = append(rejects, reject{m, asError(err).Message})
 		default:
 			return nil, nil, err

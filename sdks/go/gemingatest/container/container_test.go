@@ -126,7 +126,7 @@ func TestAContainerHasItsResourcesAndAFailedOneQuotesItsLog(t *testing.T) {
 
 	t.Run("ready", func(t *testing.T) {
 		server := container.Standalone(t, "geminga:test", container.WithResources("kind: Topic\nmetadata: {name: orders}\n"))
-		if _, err := server.Client.Admin().Topic(t.Context(), "orders"); err != nil {
+		if _, err := server.Client.Admin().DescribeTopic(t.Context(), "orders"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -38,10 +38,10 @@ func TestJSONMatchesItsSchemaAndNeedsTheRequiredFields(t *testing.T) {
 		`null`: "it is null", `{}`: `"counts" is missing`, `{"counts": {}} 1`: "invalid character", ``: "unexpected end",
 		`{"counts": {}, "orders": [{"id": null, "customer": "c"}]}`: `"id" is missing`,
 	} {
-		wantError(t, errorOf(decode(text)), geminga.ErrDamaged, cause)
+		wantError(t, errorOf(decode(text)), geminga.ErrUndecodable, cause)
 	}
 	avro := must(must(client.Typed("other", avroserde.For[Order](""))).Encode(ctx, Order{}, nil))
-	wantError(t, errorOf(carts.Decode(ctx, &avro)), geminga.ErrDamaged, "it is AVRO, not JSON")
+	wantError(t, errorOf(carts.Decode(ctx, &avro)), geminga.ErrUndecodable, "it is AVRO, not JSON")
 
 	type Tree struct{ Children []Tree }
 	wantError(t, errorOf(client.Typed("trees", jsonserde.For[Tree]())), geminga.ReasonInvalidRequest, "jsonserde.WithSchema")
@@ -69,8 +69,8 @@ func TestAvroResolvesTheWritersSchemaWithItsReferences(t *testing.T) {
 	order := &Order{ID: 1 << 60, Customer: "c", Items: []string{"tea"}}
 	m := must(orders.Encode(ctx, order, nil))
 	want(t, must(orders.Decode(ctx, &m)), order)
-	wantError(t, errorOf(orders.Decode(ctx, &geminga.Message{Value: m.Value[:len(m.Value)-2]})), geminga.ErrDamaged, "")
-	wantError(t, errorOf(orders.Decode(ctx, &geminga.Message{Value: m.Value[5:]})), geminga.ErrDamaged, "names no schema")
+	wantError(t, errorOf(orders.Decode(ctx, &geminga.Message{Value: m.Value[:len(m.Value)-2]})), geminga.ErrUndecodable, "")
+	wantError(t, errorOf(orders.Decode(ctx, &geminga.Message{Value: m.Value[5:]})), geminga.ErrUndecodable, "names no schema")
 	wantError(t, errorOf(must(client.Typed("t", avroserde.For[*Order]("shop"))).Encode(ctx, nil, nil)), geminga.ReasonInvalidRequest, "")
 
 	registry := client.Schemas("")
@@ -88,7 +88,7 @@ func TestAvroResolvesTheWritersSchemaWithItsReferences(t *testing.T) {
 	want(t, must(parcels.Decode(ctx, &geminga.Message{Value: old.Frame(data)})), Parcel{7, "post"})
 	inHeader := geminga.Message{Value: data, Headers: []geminga.Header{{Name: "__value_schema_id", Value: must(registry.Get(ctx, old.ID())).Header}}}
 	want(t, must(parcels.Decode(ctx, &inHeader)), Parcel{7, "post"})
-	wantError(t, errorOf(parcels.Decode(ctx, &m)), geminga.ErrDamaged, "Order")
+	wantError(t, errorOf(parcels.Decode(ctx, &m)), geminga.ErrUndecodable, "Order")
 	wantError(t, errorOf(client.Typed("t", avroserde.WithSchema[Parcel](`{"type": "nothing"}`))), geminga.ReasonInvalidRequest, "nothing")
 }
 
@@ -101,7 +101,7 @@ func TestProtobufRegistersImportsAndRefusesAnotherMessageType(t *testing.T) {
 	want(t, must(tenants.Decode(ctx, encoded(ctx, client, protoserde.For[*adminv1.Tenant](), new(adminv1.Tenant)))).Name, "")
 	want(t, must(tenants.Decode(ctx, &geminga.Message{Value: must(proto.Marshal(&adminv1.Tenant{Name: "bare"}))})).Name, "bare")
 	other := encoded(ctx, client, protoserde.For[*adminv1.Namespace](), &adminv1.Namespace{Name: "shop"})
-	wantError(t, errorOf(tenants.Decode(ctx, other)), geminga.ErrDamaged, "its type is geminga.admin.v1.Namespace, not geminga.admin.v1.Tenant")
+	wantError(t, errorOf(tenants.Decode(ctx, other)), geminga.ErrUndecodable, "its type is geminga.admin.v1.Namespace, not geminga.admin.v1.Tenant")
 	wantError(t, errorOf(tenants.Encode(ctx, nil, nil)), geminga.ReasonInvalidRequest, "geminga.Optional")
 
 	// A serializer that reads the text does not count the map's entry.
@@ -112,8 +112,8 @@ func TestProtobufRegistersImportsAndRefusesAnotherMessageType(t *testing.T) {
 		return &geminga.Message{Value: must(registry.Writer(ctx, "text", text, indexes...)).Frame([]byte{8, 5})}
 	}
 	want(t, must(nested.Decode(ctx, at(1, 0))).GetStart(), 5)
-	wantError(t, errorOf(nested.Decode(ctx, at(0))), geminga.ErrDamaged, "its type is google.protobuf.First")
-	wantError(t, errorOf(nested.Decode(ctx, at(1, 9))), geminga.ErrDamaged, "no message at the indexes [1 9]")
+	wantError(t, errorOf(nested.Decode(ctx, at(0))), geminga.ErrUndecodable, "its type is google.protobuf.First")
+	wantError(t, errorOf(nested.Decode(ctx, at(1, 9))), geminga.ErrUndecodable, "no message at the indexes [1 9]")
 	want(t, must(protoserde.For[*descriptorpb.DescriptorProto_ReservedRange]().Definition()).MessageIndexes, []uint32{2, 1})
 
 	wantError(t, errorOf(client.Typed("t", protoserde.For[proto.Message]())), geminga.ReasonInvalidRequest, "protoserde.Like")

@@ -42,7 +42,7 @@ func TestAStandaloneHasItsResourcesAndLeavesNothingBehind(t *testing.T) {
 	t.Setenv("GEMINGA_AUTH_MODE", "on")
 	server := must(gemingatest.StartStandalone(ctx, &gemingatest.Options{Resources: "kind: Topic\nmetadata: {name: orders}\n"}))
 	defer server.Close()
-	want(t, must(server.Client.Admin().Topic(ctx, "orders")).Name, "public/default/orders")
+	want(t, must(server.Client.Admin().DescribeTopic(ctx, "orders")).Name, "public/default/orders")
 	consumer := subscribe(ctx, server.Client, "orders", geminga.Shared)
 	check(server.Close())
 	wantError(t, errorOf(consumer.Receive(ctx)), geminga.ErrClosed, "")

@@ -86,7 +86,7 @@ func TestAValueThatCannotBeDecodedIsADeadLetterAndTheRestIsHandled(t *testing.T)
 		check(consumer.Close(ctx))
 		want(t, handled, []int64{0, 1, 2, 3, 4})
 		awaitDeadLetters(ctx, client, topic, len(bad))
-		letters := must(client.Admin().DeadLetters(ctx, topic, "s", 100, nil))
+		letters := must(client.Admin().ListDeadLetters(ctx, topic, "s", 100, nil))
 		want(t, len(letters), len(bad))
 		for _, letter := range letters {
 			cause := bad[letter.Origin.Offset/2].cause

@@ -273,7 +273,7 @@ func (d *driver) call(client *geminga.Client, r *request) (object, error) {
 		}
 		return object{"messages": messages, "stable_offset": peeked.StableOffset}, nil
 	case "reader":
-		reader, err := client.Reader(ctx, r.Topic, &geminga.ReaderOptions{From: position(r.From), Filter: r.Filter})
+		reader, err := client.Reader(ctx, r.Topic, &geminga.ReaderOptions{Start: position(r.From), Filter: r.Filter})
 		return d.keep(r, reader, err)
 	case "pull":
 		options := &geminga.PullOptions{MessagesMax: r.MessagesMax, Wait: r.WaitMs.duration(), Lease: r.LeaseMs.duration()}
@@ -329,7 +329,7 @@ func administer(admin geminga.Admin, r *request) (_ object, err error) {
 		purged, err := admin.PurgeSubscription(ctx, r.Topic, r.Subscription)
 		return object{"messages": purged}, err
 	case "list_topics":
-		topics, err := admin.Topics(ctx, r.Namespace)
+		topics, err := admin.ListTopics(ctx, r.Namespace)
 		names := []string{}
 		for _, topic := range topics {
 			names = append(names, topic.Name)
