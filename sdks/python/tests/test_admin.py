@@ -5,7 +5,7 @@ from dataclasses import asdict
 import pytest
 from conftest import TIMEOUT, eventually, publish
 
-from geminga import DeadLetterFilter, QueueSettings, Settings
+from geminga import DeadLetterFilter, QueueSettings, Settings, Subscription, Topic
 from geminga.reasons import InvalidRequest
 from geminga.sync import Client
 from geminga.v1.common_pb2 import SUBSCRIPTION_TYPE_FAILOVER, Policies
@@ -39,9 +39,11 @@ def test_dead_letters_are_listed_replayed_and_discarded_over_all_pages(client: C
         assert admin.replay_dead_letters(short, "work", filter=DeadLetterFilter(ids=[seventh.id])) == 1
         with consumer.receive(TIMEOUT) as again:
             assert again.key == b"7"
-    with pytest.raises(InvalidRequest):  # a filter without a condition is a mistake, and not "all"
-        admin.discard_dead_letters(short, "work", filter=DeadLetterFilter())
+    assert isinstance(admin.describe_topic(short), Topic)
+    assert isinstance(admin.describe_subscription(short, "work"), Subscription)
     for call in (admin.replay_dead_letters, admin.discard_dead_letters):
+        with pytest.raises(InvalidRequest, match="the filter has no condition"):  # a mistake, and not "all"
+            call(short, "work", filter=DeadLetterFilter())
         with pytest.raises(InvalidRequest, match="ids is empty"):
             call(short, "work", filter=DeadLetterFilter(ids=[], reason="bad"))
     assert admin.discard_dead_letters(short, "work") == count - 1

@@ -40,6 +40,7 @@ from ._schemas import Payload, Schema, Schemas
 from ._settings import Offset, Position, QueueSettings, Settings, TimeMs
 from ._transaction import Transaction
 from ._typed import Typed, TypedProducer
+from .admin.v1.admin_pb2 import SplitSegmentResponse, Subscription, Topic
 from .v1.common_pb2 import Policies
 
 __all__ = [
@@ -48,7 +49,7 @@ __all__ = [
     "HalfProducer", "HalfMessage", "Decision",
     "Schemas", "Schema", "SchemaWriter", "Payload",
     "Typed", "TypedProducer", "serde", "Undecodable",
-    "DeadLetter", "DeadLetterFilter",
+    "Topic", "Subscription", "SplitSegmentResponse", "DeadLetter", "DeadLetterFilter",
     "Settings", "QueueSettings", "Policies", "Position", "Offset", "TimeMs",
     "GemingaError", "Retry", "Refused", "reasons",
     "Unavailable", "NotSent", "Indeterminate", "NotHeld", "Closed", "Forked", "Damaged", "Unsupported",

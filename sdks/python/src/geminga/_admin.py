@@ -6,7 +6,7 @@ from typing import Literal, Unpack
 from google.protobuf.message import Message as Proto
 
 from ._changes import Changes, changed
-from ._dead_letters import DeadLetter, DeadLetterFilter, dead_letter, filter_on_the_wire
+from ._dead_letters import DeadLetter, DeadLetterFilter, dead_letter, filter_on_the_wire, selection_on_the_wire
 from ._errors import Damaged
 from ._names import name, namespace_name, positive, topic_name, unsigned
 from ._queues import ignored
@@ -264,10 +264,12 @@ class Admin:
     ) -> int:
         """Redelivers dead letters to their subscription, each once, and returns their number. By default all of them.
 
-        A call that fails may have replayed some, and may be repeated.
+        A call that fails may have replayed some, and may be repeated. A filter without a condition is refused.
         """
         request = console.ReplayDeadLettersRequest(
-            topic=topic_name(topic), subscription=name("subscription", subscription), filter=filter_on_the_wire(filter)
+            topic=topic_name(topic),
+            subscription=name("subscription", subscription),
+            filter=selection_on_the_wire(filter),
         )
         await self.list_dead_letters(topic, subscription, messages_max=1)  # a server that ignores filters refuses this
         replayed = 0
@@ -282,12 +284,12 @@ class Admin:
     ) -> int:
         """Removes dead letters without a delivery, and returns their number. By default all of them.
 
-        A call that fails may have discarded some, and may be repeated.
+        A call that fails may have discarded some, and may be repeated. A filter without a condition is refused.
         """
         request = console.DiscardDeadLettersRequest(
             topic=topic_name(topic),
             subscription=name("subscription", subscription),
-            filter=filter_on_the_wire(filter),
+            filter=selection_on_the_wire(filter),
             all=filter is None,
         )
         discarded = 0

@@ -64,6 +64,14 @@ def filter_on_the_wire(filter: DeadLetterFilter | None) -> wire.DeadLetterFilter
     )
 
 
+def selection_on_the_wire(filter: DeadLetterFilter | None) -> wire.DeadLetterFilter | None:
+    """The filter of a replay or a discard. One that came out empty must not mean all dead letters."""
+    conditions = filter_on_the_wire(filter)
+    if conditions is not None and not conditions.ByteSize():
+        raise InvalidRequest("the filter has no condition: set one, or leave the filter out for all dead letters")
+    return conditions
+
+
 def dead_letter(letter: wire.DeadLetter) -> DeadLetter:
     message = letter.message
     return DeadLetter(
