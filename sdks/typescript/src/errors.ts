@@ -75,7 +75,7 @@ export class ClosedError extends GemingaError {
 export class DamagedError extends GemingaError {}
 
 /** A value is no valid one of its type, and another attempt would fail too. Reject its message. */
-export class DecodeError extends DamagedError {
+export class UndecodableError extends DamagedError {
   constructor(cause: unknown) {
     super(`the value cannot be decoded: ${causeOf(cause)}`, { cause });
   }

@@ -20,7 +20,6 @@ export type { TlsOptions } from "./credentials.js";
 export {
   ClosedError,
   DamagedError,
-  DecodeError,
   GemingaError,
   IndeterminateError,
   NotHeldError,
@@ -29,6 +28,7 @@ export {
   RefusedError,
   type Retry,
   UnavailableError,
+  UndecodableError,
 } from "./errors.js";
 export type { Check, Decision, HalfMessage } from "./half/checker.js";
 export type { HalfProducer, HalfProducerOptions } from "./half/producer.js";

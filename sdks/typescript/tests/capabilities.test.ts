@@ -115,7 +115,8 @@ withTopic("run has 16 handlers, and its signal lets them finish", async ({ clien
   await publish(producer, 20);
   const [stopping, started] = [new AbortController(), [] as number[]];
   const consumer = await client.consumer(topic, "s", {
-    create: { start: "earliest", type: "shared" },
+    start: "earliest",
+    type: "shared",
     processingTimeMaxMs: 60_000,
   });
   const full = Promise.withResolvers<void>();
@@ -150,7 +151,7 @@ withTopic("subscriptions are described, changed field by field, listed and delet
     type: "key_shared",
     attemptsMax: 3,
     backoffMs: 50,
-    backoffMsMax: 600_000,
+    backoffMaxMs: 600_000,
     leaseMs: 300_000,
     filter: "a = 1",
   });

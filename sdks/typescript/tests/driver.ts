@@ -94,8 +94,8 @@ function settingsOf(r: Request): sdk.SubscriptionSettings {
 }
 
 function optionsOf(r: Request): sdk.ConsumerOptions {
-  const create = r.start && { start: r.start, ...settingsOf(r) };
-  return { create, name: r.name, processingTimeMaxMs: r.processing_time_max_ms };
+  const creation = r.start && { start: r.start, ...settingsOf(r) };
+  return { ...creation, name: r.name, processingTimeMaxMs: r.processing_time_max_ms };
 }
 
 function positionOf(place: sdk.Position | Request | undefined): sdk.Position {
@@ -274,7 +274,7 @@ const operations: Record<string, (r: Request) => unknown> = {
   },
   async receive_typed(r) {
     const [typed, orders] = [await ordersOf(r), [] as Order[]];
-    const consumer = await client.consumer(r.topic, r.subscription, { create: { start: "earliest", type: "shared" } });
+    const consumer = await client.consumer(r.topic, r.subscription, { start: "earliest", type: "shared" });
     const handle = ({ id, customer, items, total }: Order): void => {
       if (orders.push({ id, customer, items, total }) >= r.count) consumer.stop();
     };

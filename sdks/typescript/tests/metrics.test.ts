@@ -1,6 +1,8 @@
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { metrics } from "@opentelemetry/api";
 import { type DataPoint, type Histogram, MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
+import { Client } from "../src/index.js";
+import { standalone } from "../src/testing/index.js";
 import { useServer, withTopicOf } from "./server.js";
 
 class OnDemand extends MetricReader {
@@ -35,7 +37,7 @@ withTopicOf(useServer())("sends, deliveries, handlers, settles and buffers are m
   ok(buffered["geminga.client.buffer.usage"]);
   await Promise.all(sends);
   await rejects(producer.send({ value: "", priority: 99 }));
-  const consumer = await client.consumer(topic, "s", { create: { start: "earliest" } });
+  const consumer = await client.consumer(topic, "s", { start: "earliest" });
   await consumer.run(async (message) => {
     if (message.text() === "a") return message.accept();
     if (message.attempt === 1) throw new RangeError("not yet");
@@ -52,4 +54,11 @@ withTopicOf(useServer())("sends, deliveries, handlers, settles and buffers are m
     "geminga.client.buffer.usage": 0,
     "geminga.client.buffer.limit": 100_007,
   });
+
+  await using server = await standalone();
+  await using other = new Client(server.address);
+  const stranded = await other.producer(topic, { messageTimeoutMs: 1000 });
+  await server.close();
+  await rejects(stranded.send({ value: "c" }));
+  ok(Object.entries(await collect(topic)).some(([name, sum]) => name.startsWith("geminga.client.retries send ") && sum > 0));
 });

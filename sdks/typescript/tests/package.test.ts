@@ -60,7 +60,7 @@ test("the packed package runs the examples of the manual, from ES modules and Co
   const backlog = `${opening}
     const producer = await client.producer("jobs");
     await Promise.all(Array.from({ length: 100 }, (_, n) => producer.send({ value: String(n) })));
-    await client.consumer("jobs", "workers", { create: { start: "earliest", type: "shared" } });
+    await client.consumer("jobs", "workers", { start: "earliest", type: "shared" });
     await client.close();`;
   const files = [write("common.cts", common), ...examples.map((code, n) => write(`${n}.mts`, code))];
   // An old target, since the package's types must not make programs raise theirs.

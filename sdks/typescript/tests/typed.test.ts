@@ -47,7 +47,7 @@ for (const [format, serde] of Object.entries(FORMATS)) {
       equal((await client.schemas().version(subjectOf(topic))).version, 1);
       const other = format === "json" ? FORMATS.avro : FORMATS.json;
       await rejects(client.typed(topic, other).decode(received({ value: good })), {
-        name: "DecodeError",
+        name: "UndecodableError",
         message: /it is \w+, not/,
       });
     },
@@ -83,7 +83,7 @@ withTopic("Avro resolves a writer's references and older fields, from a prefix o
   for (const message of [{ value: prefixed }, { value: data, headers: { __value_schema_id: header } }])
     deepEqual({ ...(await boxes.decode(received(message))) }, { size: "L", n: 7n });
   await rejects(boxes.decode(received({ value: data })), /names no schema/);
-  await rejects(client.typed(topic, FORMATS.avro).decode(received({ value: prefixed })), { name: "DecodeError" });
+  await rejects(client.typed(topic, FORMATS.avro).decode(received({ value: prefixed })), { name: "UndecodableError" });
 });
 
 withTopic("an Avro value that announces a billion items is refused at once", async ({ client, topic }) => {

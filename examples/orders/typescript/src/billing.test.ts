@@ -20,7 +20,7 @@ test("an order gets its invoice, also behind a value that is no order", async ()
   const orders = await client.typed("orders", json(Order)).producer();
   await orders.untyped.send({ key: order.customer, value: "no order" });
   await orders.send(order, { key: order.customer });
-  const mail = await client.consumer("invoices", "mail", { create: { start: "earliest" } });
+  const mail = await client.consumer("invoices", "mail", { start: "earliest" });
 
   const stopping = new AbortController();
   const [invoice] = await Promise.all([mail.receive().finally(() => stopping.abort()), serve(client, stopping.signal)]);

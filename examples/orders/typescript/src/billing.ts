@@ -11,7 +11,7 @@ export type Invoice = z.infer<typeof Invoice>;
 /** Bills orders until the signal aborts, and then finishes those that it has begun. */
 export async function serve(client: Client, signal: AbortSignal): Promise<void> {
   await using invoices = await client.typed("invoices", json(Invoice)).producer();
-  await using consumer = await client.consumer("orders", "billing", { create: { start: "earliest", type: "key_shared" } });
+  await using consumer = await client.consumer("orders", "billing", { start: "earliest", type: "key_shared" });
   const orders = client.typed("orders", json(Order));
   await consumer.run(orders.handler(biller(client, invoices)), { signal });
 }

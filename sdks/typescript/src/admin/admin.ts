@@ -152,7 +152,7 @@ export class Admin {
   async createSubscription(
     topic: string,
     subscription: string,
-    options: Partial<NewSubscription> = {},
+    options: Partial<Omit<NewSubscription, "backoffMsMax">> = {},
   ): Promise<SubscriptionInfo> {
     const { start = "latest" } = known("the options", options, ["start", ...SETTINGS]);
     const fields = { ...named(topic, subscription), start: oneOf("start", start, STARTS), ...settingsToWire(options) };

@@ -1,5 +1,5 @@
 // Decodes a message's value, and keeps its own faults apart from the registry's.
-import { DamagedError, DecodeError, typed } from "../errors.js";
+import { DamagedError, typed, UndecodableError } from "../errors.js";
 import type { Content } from "../message.js";
 import type { Payload, Schemas } from "../schemas/registry.js";
 import type { RegisteredSchema } from "../schemas/schema.js";
@@ -17,7 +17,7 @@ export class Decoding<Value> {
     private readonly serde: Serde<Value, never>,
   ) {}
 
-  /** Gets all that the value needs from the registry. The result decodes it, and fails only with `DecodeError`. */
+  /** Gets all that the value needs from the registry. The result decodes it, and fails only with `UndecodableError`. */
   async prepare(message: Content): Promise<() => Promise<Value>> {
     const payload = await this.registry.valueIn(message).catch(blame);
     const data = payload?.data ?? message.value;
@@ -63,7 +63,7 @@ async function attempt<T>(step: () => T | Promise<T>): Promise<T> {
   try {
     return await step();
   } catch (error) {
-    throw new DecodeError(error);
+    throw new UndecodableError(error);
   }
 }
 
@@ -71,5 +71,5 @@ async function attempt<T>(step: () => T | Promise<T>): Promise<T> {
 function blame(thrown: unknown): never {
   const error = typed(thrown);
   const isOfValue = error instanceof DamagedError || error.reason === "SCHEMA_NOT_FOUND" || error.reason === "SUBJECT_NOT_FOUND";
-  throw isOfValue ? new DecodeError(error) : error;
+  throw isOfValue ? new UndecodableError(error) : error;
 }

@@ -1,6 +1,6 @@
 import { callable, fullTopic, unexpected } from "../arguments.js";
 import type { Client } from "../client.js";
-import { causeOf, DecodeError, describe, RefusedError } from "../errors.js";
+import { causeOf, describe, RefusedError, UndecodableError } from "../errors.js";
 import type { Content } from "../message.js";
 import type { Producer, ProducerOptions } from "../producer.js";
 import type { Received } from "../received.js";
@@ -66,7 +66,7 @@ export class Typed<Value, Input = Value> {
     return framed(this.#serde, await this.#registered(), value);
   }
 
-  /** The value of a message. Nothing is settled. `DecodeError`: the value is at fault. Any other error is the registry's. */
+  /** The value of a message. Nothing is settled. `UndecodableError`: the value is at fault. Any other error is the registry's. */
   async decode(message: Content): Promise<Value> {
     return (await this.#decoding.prepare(message))();
   }
@@ -115,7 +115,7 @@ export class Typed<Value, Input = Value> {
       try {
         prepared.push([message, await this.#decoding.prepare(message)]);
       } catch (error) {
-        if (!(error instanceof DecodeError)) {
+        if (!(error instanceof UndecodableError)) {
           this.#warnOfRegistry(error);
           // All of them, so that none overtakes another.
           for (const one of messages) void one.giveBack(ASK_AGAIN_MS);

@@ -28,7 +28,7 @@ export const PATHS: Record<keyof SubscriptionSettings, string> = {
   type: "settings.type",
   attemptsMax: "settings.retry.attempts_max",
   backoffMs: "settings.retry.backoff_ms",
-  backoffMsMax: "settings.retry.backoff_ms_max",
+  backoffMaxMs: "settings.retry.backoff_ms_max",
   deadLetterTopic: "settings.retry.dead_letter_topic",
   leaseMs: "settings.lease_ms",
   filter: "queue.filter",
@@ -51,9 +51,11 @@ export interface NewSubscription {
   type?: keyof typeof TYPES;
   /** A message becomes a dead letter after so many failed attempts. Default: no limit. */
   attemptsMax?: number;
-  /** The pause before the second attempt. It doubles up to `backoffMsMax`. */
+  /** The pause before the second attempt. It doubles up to `backoffMaxMs`. */
   backoffMs?: number;
   /** The longest pause between two attempts. */
+  backoffMaxMs?: number;
+  /** The former name of `backoffMaxMs`. */
   backoffMsMax?: number;
   /** Default: `TOPIC~SUBSCRIPTION~dlq`. */
   deadLetterTopic?: string;
@@ -80,11 +82,13 @@ export interface NewSubscription {
 }
 
 /** The settings of a subscription. An absent one has its default. */
-export type SubscriptionSettings = Omit<NewSubscription, "start">;
+export type SubscriptionSettings = Omit<NewSubscription, "start" | "backoffMsMax">;
 
-/** The options of a consumer. */
-export interface ConsumerOptions {
-  /** Creates the subscription and its topic if they are missing. */
+/** The options of a consumer. The settings are for a subscription that `start` creates. */
+export interface ConsumerOptions extends SubscriptionSettings {
+  /** Creates the subscription and its topic if they are missing, and chooses its first message. Default: both must exist. */
+  start?: keyof typeof STARTS;
+  /** The former place of `start` and the settings. */
   create?: NewSubscription;
   /** It replaces a consumer of the same name. Default: random. */
   name?: string;
@@ -95,17 +99,18 @@ export interface ConsumerOptions {
 }
 
 export function openFrame(topic: string, subscription: string, options: ConsumerOptions): OpenWork {
-  const { create, name, ...times } = known("the options", options, ["create", "name", "processingTimeMaxMs", "processingMsMax"]);
-  if (times.processingTimeMaxMs !== undefined && times.processingMsMax !== undefined)
+  const names = ["start", ...SETTINGS, "name", "processingTimeMaxMs", "create", "processingMsMax"] as const;
+  const { name, processingTimeMaxMs, processingMsMax } = known("the options", options, names);
+  if (processingTimeMaxMs !== undefined && processingMsMax !== undefined)
     throw invalid("processingTimeMaxMs and processingMsMax are both set: keep the first");
-  const timeName = times.processingMsMax === undefined ? "processingTimeMaxMs" : "processingMsMax";
+  const timeName = processingMsMax === undefined ? "processingTimeMaxMs" : "processingMsMax";
   return OpenWork.create({
     topic: fullTopic(topic),
     subscription,
     consumerName: name ?? `consumer-${randomBytes(8).toString("hex")}`,
     instance: newInstance(),
-    processingMsMax: millis(timeName, times[timeName] ?? 300_000),
-    ...(create && creation(create)),
+    processingMsMax: millis(timeName, options[timeName] ?? 300_000),
+    ...creation(options),
   });
 }
 
@@ -113,9 +118,21 @@ export function newInstance(): bigint {
   return randomBytes(8).readBigUInt64LE() | 1n;
 }
 
-function creation(create: NewSubscription): DeepPartial<OpenWork> {
-  known("create", create, ["start", ...SETTINGS]);
-  return { createTopic: true, createAt: oneOf("start", create.start, STARTS), ...settingsToWire(create) };
+function creation(options: ConsumerOptions): DeepPartial<OpenWork> {
+  const given = (["start", ...SETTINGS] as const).find((name) => options[name] !== undefined);
+  if (given && options.create) throw invalid(`${given} and create are both set: move the fields of create into the options`);
+  if (!given && !options.create) return {};
+  const { start, ...settings } = options.create ? withPresentNames(options.create) : options;
+  if (start === undefined)
+    throw invalid('start is missing: the settings are for a subscription that it creates, so set it to "earliest" or "latest"');
+  return { createTopic: true, createAt: oneOf("start", start, STARTS), ...settingsToWire(settings) };
+}
+
+function withPresentNames(create: NewSubscription): NewSubscription {
+  const { backoffMsMax, ...others } = known("create", create, ["start", ...SETTINGS, "backoffMsMax"]);
+  if (backoffMsMax === undefined) return others;
+  if (others.backoffMaxMs !== undefined) throw invalid("backoffMaxMs and backoffMsMax are both set: keep the first");
+  return { ...others, backoffMaxMs: backoffMsMax };
 }
 
 export function settingsToWire(given: SubscriptionSettings): Pick<DeepPartial<OpenWork>, "settings" | "queue"> {
@@ -124,7 +141,7 @@ export function settingsToWire(given: SubscriptionSettings): Pick<DeepPartial<Op
   const retry = ifAny({
     attemptsMax: integer("attemptsMax", given.attemptsMax ?? 0, 0) || undefined,
     backoffMs: millis("backoffMs", given.backoffMs),
-    backoffMsMax: millis("backoffMsMax", given.backoffMsMax),
+    backoffMsMax: millis("backoffMaxMs", given.backoffMaxMs),
     deadLetterTopic: given.deadLetterTopic && fullTopic(given.deadLetterTopic),
   });
   const queue = ifAny({
@@ -150,7 +167,7 @@ export function settingsOf(settings: WireSettings | undefined, queue = QueueSett
     type: nameIn(TYPES, settings?.type),
     attemptsMax: settings?.retry?.attemptsMax || undefined,
     backoffMs: numberOf(settings?.retry?.backoffMs || undefined),
-    backoffMsMax: numberOf(settings?.retry?.backoffMsMax || undefined),
+    backoffMaxMs: numberOf(settings?.retry?.backoffMsMax || undefined),
     deadLetterTopic: settings?.retry?.deadLetterTopic || undefined,
     leaseMs: numberOf(settings?.leaseMs || undefined),
     filter: queue.filter || undefined,

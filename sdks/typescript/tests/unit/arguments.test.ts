@@ -4,6 +4,7 @@ import { parseServers } from "../../src/arguments.js";
 import { Message } from "../../src/gen/geminga/v1/messages.js";
 import { Client } from "../../src/index.js";
 import { Content, toWire } from "../../src/message.js";
+import { openFrame } from "../../src/work/options.js";
 
 test("addresses get their default ports, and invalid ones are refused", () => {
   deepEqual(parseServers("a, http://b/,::1,[::1]:9").addresses, ["a:8650", "b:80", "[::1]:8650", "[::1]:9"]);
@@ -28,9 +29,19 @@ test("an invalid option is named before any call", async () => {
     client.worker("t", "s", () => {}, { concurrency: 0 }),
     /concurrency is 0/,
   );
-  await rejects(client.consumer("t", "s", { start: "earliest" } as never), /'start': expected one of create/);
+  await rejects(client.consumer("t", "s", { from: "earliest" } as never), /'from': expected one of start/);
+  await rejects(client.consumer("t", "s", { type: "shared" }), /start is missing/);
+  await rejects(client.consumer("t", "s", { attemptsMax: 1, create: { start: "latest" } }), /attemptsMax and create are both/);
+  await rejects(client.consumer("t", "s", { create: { start: "latest", backoffMaxMs: 1, backoffMsMax: 1 } }), /are both set/);
   await rejects(client.consumer("t", "s", { create: { start: "toString" as never } }), /earliest, latest/);
   await rejects(client.consumer("t", "s"), { name: "ClosedError" });
+});
+
+test("the former options of a consumer mean the same as the present ones", () => {
+  const present = openFrame("t", "s", { name: "a", start: "earliest", type: "shared", backoffMaxMs: 7 });
+  const former = openFrame("t", "s", { name: "a", create: { start: "earliest", type: "shared", backoffMsMax: 7 } });
+  deepEqual([present.createTopic, present.settings?.retry?.backoffMsMax], [true, 7n]);
+  deepEqual({ ...former, instance: present.instance }, present);
 });
 
 test("an invalid message is refused", () => {
