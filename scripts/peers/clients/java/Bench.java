@@ -51,7 +51,7 @@ public record Bench(String system, String address, int count, int size, String t
     private void withWorker(byte[] value) throws Exception {
         try (var client = Client.builder(address).build()) {
             var producer = client.producer(topic);
-            var queue = client.subscription(topic, "bench").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST);
+            var queue = client.subscription(topic, "bench").type(Subscription.Type.SHARED).start(Subscription.Start.EARLIEST);
             queue.consumer().close();
             var stored = new CountDownLatch(count);
             measure("publish", () -> {

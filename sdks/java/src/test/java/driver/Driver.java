@@ -215,7 +215,7 @@ public final class Driver {
         request.text("name").ifPresent(builder::name);
         request.time("processing_time_max_ms").ifPresent(builder::processingTimeMax);
         if (request.get("start").isEmpty()) return builder;
-        return builder.create(request.type(), request.constant("start", Subscription.Start.class).orElseThrow()).settings(request.settings());
+        return builder.type(request.type()).start(request.constant("start", Subscription.Start.class).orElseThrow()).settings(request.settings());
     }
 
     private Pool pool(Request request) throws InterruptedException {

@@ -52,7 +52,7 @@ final class TypedOperations {
         }
         var handled = new LinkedBlockingQueue<Order>();
         var orders = new ArrayList<Order>();
-        try (var _ = client.subscription(request.required("topic"), request.required("subscription")).create(Subscription.Type.SHARED, Subscription.Start.EARLIEST)
+        try (var _ = client.subscription(request.required("topic"), request.required("subscription")).type(Subscription.Type.SHARED).start(Subscription.Start.EARLIEST)
                 .concurrency(1).run(serde, (value, message) -> handled.add(toOrder.apply(value)))) {
             while (orders.size() < request.number("count").orElseThrow()) orders.add(handled.take());
         }

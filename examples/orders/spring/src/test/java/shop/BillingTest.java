@@ -47,7 +47,7 @@ class BillingTest {
         geminga.send("orders", "ada", new Order(1, "ada", List.of("tea"), -1));
         geminga.send("orders", "ada", new Order(id, "ada", List.of("tea"), 4.5));
 
-        try (var mail = client.subscription("invoices", "mail").create(Type.EXCLUSIVE, Start.EARLIEST).consumer()) {
+        try (var mail = client.subscription("invoices", "mail").type(Type.EXCLUSIVE).start(Start.EARLIEST).consumer()) {
             assertThat(client.typed("invoices", ValueSerde.json(Invoice.class)).decode(mail.receive())).isEqualTo(new Invoice(id, 4.5));
             assertThat(client.admin().backlog("invoices", "mail")).isEqualTo(1);
         }

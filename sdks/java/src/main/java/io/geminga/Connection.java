@@ -3,6 +3,7 @@ package io.geminga;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import io.geminga.GemingaException.Closed;
+import io.geminga.GemingaException.Refused;
 import io.grpc.Attributes;
 import io.grpc.CallCredentials;
 import io.grpc.CallOptions;
@@ -39,6 +40,8 @@ final class Connection extends Channel {
     private static final Metadata.Key<String> AUTHORIZATION = Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
     private static final Metadata.Key<String> TERM = Metadata.Key.of("geminga-term", Metadata.ASCII_STRING_MARSHALLER);
     private static final int FRAME_BYTES_MAX = 18 << 20;
+    /** All servers may refuse, so each is left for that at most this often. */
+    private static final long LEFT_EVERY_MS = 1_000;
 
     /** The term is null unless the cluster has a standby or is one. */
     record Answer<R>(R reply, String term) {}
@@ -48,6 +51,8 @@ final class Connection extends Channel {
     private final Supplier<String> token;
     /** Calls may still run on channels that were left. */
     private final List<ManagedChannel> channels = new ArrayList<>();
+    /** For each server: the time until which a refusal does not make the client leave it. */
+    private final long[] keptUntil;
     private ManagedChannel current;
     private int next;
     private volatile boolean isClosed;
@@ -57,6 +62,7 @@ final class Connection extends Channel {
         this.servers = servers;
         this.tls = tls;
         this.token = token;
+        keptUntil = new long[servers.size()];
         next = ThreadLocalRandom.current().nextInt(servers.size());
         // It does not connect yet. Loading the transport's classes must not count against the first call's timeout.
         channel();
@@ -88,6 +94,15 @@ final class Connection extends Channel {
         }
     }
 
+    private synchronized void onFailure(ManagedChannel channel, GemingaException error) {
+        if (!channel.equals(current) || !Errors.blamesServer(error)) return;
+        if (error instanceof Refused) {
+            if (Tasks.now() < keptUntil[next]) return;
+            keptUntil[next] = Tasks.now() + LEFT_EVERY_MS;
+        }
+        leave(channel);
+    }
+
     synchronized void close() {
         isClosed = true;
         channels.forEach(ManagedChannel::shutdownNow);
@@ -110,9 +125,7 @@ final class Connection extends Channel {
                 super.start(new SimpleForwardingClientCallListener<>(listener) {
                     @Override
                     public void onClose(Status status, Metadata trailers) {
-                        if (!status.isOk() && status.getCode() != Status.Code.CANCELLED && Errors.blamesServer(Errors.of(status, trailers, "", true))) {
-                            leave(channel);
-                        }
+                        if (!status.isOk() && status.getCode() != Status.Code.CANCELLED) onFailure(channel, Errors.of(status, trailers, "", true));
                         super.onClose(status, trailers);
                     }
                 }, headers);

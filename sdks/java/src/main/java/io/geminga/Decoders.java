@@ -1,6 +1,6 @@
 package io.geminga;
 
-import io.geminga.GemingaException.Damaged;
+import io.geminga.GemingaException.Undecodable;
 import io.geminga.Schemas.Payload;
 import io.geminga.Schemas.Registered;
 import io.geminga.Schemas.Waiting;
@@ -31,14 +31,14 @@ final class Decoders<T> {
     }
 
     T decode(Message message, Waiting waiting) throws InterruptedException {
-        if (!message.wire.hasValue()) return serde.tombstone().orElseThrow(() -> damaged("it is null (a tombstone)", null));
+        if (!message.wire.hasValue()) return serde.tombstone().orElseThrow(() -> undecodable("it is null (a tombstone)", null));
         Payload payload;
         ValueSerde.Decoder<T> decoder;
         try {
             payload = registry.valueOf(message, waiting).orElse(null);
             decoder = decoder(payload, waiting);
         } catch (GemingaException error) {
-            if (error.is(Reason.SCHEMA_NOT_FOUND) || error.is(Reason.SUBJECT_NOT_FOUND)) throw damaged(error.getMessage(), error);
+            if (error.is(Reason.SCHEMA_NOT_FOUND) || error.is(Reason.SUBJECT_NOT_FOUND)) throw undecodable(error.getMessage(), error);
             throw error;
         }
         return inLibrary(() -> Objects.requireNonNull(decoder.decode(payload == null ? message.value() : payload.data()), "it is null"));
@@ -80,7 +80,7 @@ final class Decoders<T> {
         } catch (InterruptedException interrupt) {
             throw interrupt;
         } catch (Exception | StackOverflowError error) {
-            throw damaged(describe(error), error);
+            throw undecodable(describe(error), error);
         }
     }
 
@@ -88,7 +88,7 @@ final class Decoders<T> {
         return Objects.requireNonNullElse(error.getMessage(), error.toString());
     }
 
-    private static Damaged damaged(String why, Throwable cause) {
-        return new Damaged("the value cannot be decoded: " + why, cause);
+    private static Undecodable undecodable(String why, Throwable cause) {
+        return new Undecodable("the value cannot be decoded: " + why, cause);
     }
 }

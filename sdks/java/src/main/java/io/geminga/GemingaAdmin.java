@@ -22,6 +22,7 @@ import io.grpc.MethodDescriptor;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 
 /**
  * Administers topics, subscriptions and dead letters. Names may be short, each create may be repeated with equal arguments, and calls are retried for the
@@ -195,8 +196,37 @@ public final class GemingaAdmin {
         return call(AdminGrpc.getSkipBarrierMethod(), SkipBarrierRequest.newBuilder().setTopic(Arguments.topic(topic)).setName(subscription).build()).getSegmentsList();
     }
 
-    /** Returns the calls that list, replay or discard the dead letters of a subscription. */
-    public DeadLetters deadLetters(String topic, String subscription) {
+    /** Returns at most {@code max} dead letters of a subscription: by segment, the oldest first. */
+    public List<DeadLetter> listDeadLetters(String topic, String subscription, int max) throws InterruptedException {
+        return deadLetters(topic, subscription).list(null, max);
+    }
+
+    /** Returns at most {@code max} of the dead letters that match. */
+    public List<DeadLetter> listDeadLetters(String topic, String subscription, DeadLetterFilter filter, int max) throws InterruptedException {
+        return deadLetters(topic, subscription).list(Objects.requireNonNull(filter, "filter"), max);
+    }
+
+    /** Redelivers all dead letters to their subscription, each once, and returns their number. A failed call may have replayed some, and may be repeated. */
+    public long replayDeadLetters(String topic, String subscription) throws InterruptedException {
+        return deadLetters(topic, subscription).replay(null);
+    }
+
+    /** Replays the dead letters that match. A filter without a condition is refused. */
+    public long replayDeadLetters(String topic, String subscription, DeadLetterFilter filter) throws InterruptedException {
+        return deadLetters(topic, subscription).replay(Objects.requireNonNull(filter, "filter"));
+    }
+
+    /** Removes all dead letters without a delivery, and returns their number. A failed call may have removed some, and may be repeated. */
+    public long discardDeadLetters(String topic, String subscription) throws InterruptedException {
+        return deadLetters(topic, subscription).discard(null);
+    }
+
+    /** Discards the dead letters that match. A filter without a condition is refused. */
+    public long discardDeadLetters(String topic, String subscription, DeadLetterFilter filter) throws InterruptedException {
+        return deadLetters(topic, subscription).discard(Objects.requireNonNull(filter, "filter"));
+    }
+
+    private DeadLetters deadLetters(String topic, String subscription) {
         return new DeadLetters(client, Arguments.topic(topic), subscription);
     }
 

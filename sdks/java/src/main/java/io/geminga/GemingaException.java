@@ -84,8 +84,8 @@ public abstract sealed class GemingaException extends RuntimeException {
     }
 
     /** A message or its value cannot be decoded, and another attempt would fail too. Its reason is {@link Reason#READ_DAMAGED}. */
-    public static final class Damaged extends Refused {
-        Damaged(String message, Throwable cause) {
+    public static final class Undecodable extends Refused {
+        Undecodable(String message, Throwable cause) {
             super(Errors.printable(message), cause);
         }
     }

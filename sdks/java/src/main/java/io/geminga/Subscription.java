@@ -12,7 +12,7 @@ import java.util.UUID;
 /**
  * Builds a {@link Worker} or a {@link Consumer}.
  *
- * <p>With {@link #create} a missing subscription is created, with the settings from {@link #attemptsMax} to {@link #settings}. An existing one keeps its own:
+ * <p>With {@link #start} a missing subscription is created, with the settings from {@link #type} to {@link #settings}. An existing one keeps its own:
  * another type is refused, and other differences are logged.
  */
 public final class Subscription {
@@ -65,11 +65,21 @@ public final class Subscription {
         open.setTopic(topic).setSubscription(name);
     }
 
-    /** Creates the subscription if it is missing, and the topic if its namespace allows that. */
-    public Subscription create(Type type, Start start) {
-        open.getSettingsBuilder().setType(type.wire());
+    /** Creates the subscription at this position if it is missing, and the topic if its namespace allows that. */
+    public Subscription start(Start start) {
         open.setCreateAt(start.wire()).setCreateTopic(true);
         return this;
+    }
+
+    /** Sets the type of a new subscription: by default exclusive. */
+    public Subscription type(Type type) {
+        open.getSettingsBuilder().setType(type.wire());
+        return this;
+    }
+
+    /** The same as {@link #type} and {@link #start}. */
+    public Subscription create(Type type, Start start) {
+        return type(type).start(start);
     }
 
     /** Sets the deliveries after which a message becomes a dead letter. The default, 0, is no limit. */
@@ -114,7 +124,7 @@ public final class Subscription {
         return this;
     }
 
-    /** Adds any of a subscription's settings, such as its length limits. The type is that of {@link #create}. */
+    /** Adds any of a subscription's settings, such as its length limits. The type is that of {@link #type}. */
     public Subscription settings(SubscriptionSettings settings) {
         open.mergeSettings(settings.settings.toBuilder().clearType().build());
         if (settings.namesQueue()) open.mergeQueue(settings.queue);
@@ -201,7 +211,7 @@ public final class Subscription {
     /** A consumer has no handlers. */
     private WorkStream connect(int handlers, boolean hasBatchHandler) throws InterruptedException {
         if (!open.hasCreateAt() && (open.hasSettings() || open.hasQueue())) {
-            throw new IllegalStateException("settings apply only to a new subscription: call create(type, start), or use geminga sub update");
+            throw new IllegalStateException("settings apply only to a new subscription: call start, or use geminga sub update");
         }
         var id = UUID.randomUUID();
         var frame = open.clone().setSerial(handlers > 0).setInstance(id.getLeastSignificantBits());

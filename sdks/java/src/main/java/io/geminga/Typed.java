@@ -4,8 +4,8 @@ import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.protobuf.UnsafeByteOperations;
-import io.geminga.GemingaException.Damaged;
 import io.geminga.GemingaException.Refused;
+import io.geminga.GemingaException.Undecodable;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -73,7 +73,7 @@ public final class Typed<T> {
     /**
      * Returns the value of a consumer's or reader's message. Nothing is settled.
      *
-     * @throws Damaged if the value is at fault: reject the message
+     * @throws Undecodable if the value is at fault: reject the message
      * @throws GemingaException of another kind if the registry has not given the schema within the client's open timeout: try again later
      */
     public T decode(Message message) throws InterruptedException {
@@ -108,8 +108,8 @@ public final class Typed<T> {
         for (Received message : messages) {
             try {
                 decoded.add(new Decoded<>(decoders.decode(message, waiting), message));
-            } catch (Damaged damaged) {
-                reasons.put(message, damaged.getMessage());
+            } catch (Undecodable undecodable) {
+                reasons.put(message, undecodable.getMessage());
             } catch (GemingaException error) {
                 Tasks.LOG.log(WARNING, "messages of " + topic + " wait for their schema, which the registry does not give: " + error.getMessage());
                 // All of them, so that none overtakes another.

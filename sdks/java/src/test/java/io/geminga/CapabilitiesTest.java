@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 
 /** The calls and options that the shared suite's driver does not reach. */
@@ -110,7 +111,7 @@ class CapabilitiesTest extends WithServer {
     @Test
     void aCumulativeAcceptEndsTheEarlierMessagesOfAnOrderedSubscriptionOnly() throws Exception {
         publish("a", "b", "c");
-        var ordered = client.subscription(topic, "ordered").create(Subscription.Type.EXCLUSIVE, Start.EARLIEST).consumer();
+        var ordered = client.subscription(topic, "ordered").type(Subscription.Type.EXCLUSIVE).start(Start.EARLIEST).consumer();
         List<Received> three = List.of(ordered.receive(), ordered.receive(), ordered.receive());
         three.get(1).acceptUpTo().get();
         assertEquals(1, client.admin().backlog(topic, "ordered"));
@@ -157,25 +158,35 @@ class CapabilitiesTest extends WithServer {
             message.reject("no " + message.text()).get();
             copies.receive();
         }
-        DeadLetters letters = client.admin().deadLetters(topic, "s");
-        assertEquals(List.of("no a", "no b"), letters.list(2).stream().map(DeadLetters.Letter::reason).toList());
-        assertEquals(1, letters.withIds(List.of(letters.withKey("b").list(9).getFirst().id())).replay());
+        GemingaAdmin admin = client.admin();
+        var empty = new DeadLetterFilter();
+        assertEquals(List.of("no a", "no b"), admin.listDeadLetters(topic, "s", 2).stream().map(DeadLetter::reason).toList());
+        String id = admin.listDeadLetters(topic, "s", empty.withKey("b"), 9).getFirst().id();
+        assertEquals(1, admin.replayDeadLetters(topic, "s", empty.withIds(List.of(id))));
         assertEquals("b", consumer.receive().text());
-        assertThrows(IllegalArgumentException.class, () -> letters.withIds(List.of()));
-        assertEquals(2, letters.discard());
-        assertEquals(List.of(), letters.list(9));
+        assertThrows(IllegalArgumentException.class, () -> empty.withIds(List.of()));
+        assertThrows(IllegalArgumentException.class, () -> admin.replayDeadLetters(topic, "s", empty));
+        assertThrows(IllegalArgumentException.class, () -> admin.discardDeadLetters(topic, "s", empty));
+        assertEquals(2, admin.discardDeadLetters(topic, "s"));
+        assertEquals(List.of(), admin.listDeadLetters(topic, "s", 9));
     }
 
     @Test
     void metricsFollowTheConventions() throws Exception {
         var metrics = InMemoryMetricReader.create();
-        try (var provider = SdkMeterProvider.builder().registerMetricReader(metrics).build(); var measured = Client.builder(address).meterProvider(provider).build()) {
+        var failsOnce = new AtomicBoolean();
+        var builder = Client.builder(address).tokenSupplier(() -> {
+            if (failsOnce.getAndSet(false)) throw new IllegalStateException("no token");
+            return "token";
+        });
+        try (var provider = SdkMeterProvider.builder().registerMetricReader(metrics).build(); var measured = builder.meterProvider(provider).build()) {
             Producer producer = measured.producerBuilder(topic).memoryBytes(1_000).open();
             measured.producerBuilder(topic).memoryBytes(500).open();
+            failsOnce.set(true);
             producer.send(Message.of("a"));
             assertThrows(Refused.class, () -> producer.send(Message.of(new byte[6 << 20])));
             var handled = new CompletableFuture<Void>();
-            try (var _ = measured.subscription(topic, "s").create(Subscription.Type.SHARED, Start.EARLIEST).run(message -> handled.complete(null))) {
+            try (var _ = measured.subscription(topic, "s").type(Subscription.Type.SHARED).start(Start.EARLIEST).run(message -> handled.complete(null))) {
                 handled.get();
             }
             var values = new HashMap<String, Long>();
@@ -188,7 +199,8 @@ class CapabilitiesTest extends WithServer {
                 }
             }
             Map.of("messaging.client.sent.messages", 1L, "messaging.client.sent.messages MESSAGE_TOO_LARGE", 1L, "messaging.client.consumed.messages", 1L,
-                    "messaging.client.operation.duration", 1L, "messaging.process.duration", 1L, "geminga.client.buffer.usage", 0L, "geminga.client.buffer.limit", 1_500L)
+                    "messaging.client.operation.duration", 1L, "messaging.process.duration", 1L, "geminga.client.buffer.usage", 0L, "geminga.client.buffer.limit", 1_500L,
+                    "geminga.client.retries unavailable", 1L)
                     .forEach((name, value) -> assertEquals(value, values.get(name), name));
         }
     }

@@ -10,8 +10,8 @@ import geminga.admin.v1.AdminOuterClass.SetPoliciesRequest;
 import geminga.v1.Common.Policies;
 import geminga.v1.Common.SchemaValidation;
 import geminga.v1.DoneRequest;
-import io.geminga.GemingaException.Damaged;
 import io.geminga.GemingaException.Refused;
+import io.geminga.GemingaException.Undecodable;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.LocalDateTime;
@@ -101,8 +101,8 @@ class TypedTest extends WithServer {
         return typed.decode(typed.encode(value));
     }
 
-    private static void isDamaged(String part, Executable decode) {
-        String text = assertThrows(Damaged.class, decode).getMessage();
+    private static void isUndecodable(String part, Executable decode) {
+        String text = assertThrows(Undecodable.class, decode).getMessage();
         assertTrue(text.contains(part), text);
     }
 
@@ -194,9 +194,9 @@ class TypedTest extends WithServer {
         var message = Message.of(writer.frame(new byte[] {0, 6, 'r', 'e', 'd'}));
         assertEquals(new Shirt(Size.L, "red", 3), client.typed(topic, ValueSerde.avro(Shirt.class)).decode(message));
         Typed<Order> orders = client.typed(topic, ValueSerde.avro(Order.class));
-        isDamaged("its type is Old, not Order", () -> orders.decode(message));
-        isDamaged("names no schema", () -> orders.decode(Message.of("plain")));
-        isDamaged("it is AVRO, not JSON", () -> client.typed(topic, ValueSerde.json(Order.class)).decode(message));
+        isUndecodable("its type is Old, not Order", () -> orders.decode(message));
+        isUndecodable("names no schema", () -> orders.decode(Message.of("plain")));
+        isUndecodable("it is AVRO, not JSON", () -> client.typed(topic, ValueSerde.json(Order.class)).decode(message));
         assertTrue(assertThrows(Refused.class, () -> orders.encode(ORDER)).is(Reason.INCOMPATIBLE_SCHEMA));
         assertTrue(assertThrows(Refused.class, () -> orders.encode(new Order(1, null, null, 0))).is(Reason.INVALID_REQUEST));
     }
@@ -209,6 +209,6 @@ class TypedTest extends WithServer {
         assertEquals(reject, rejects.decode(message));
         assertEquals(reject, rejects.decode(Message.of(reject.toByteArray())));
         assertEquals(SchemaSource.Type.PROTOBUF, client.schemas().version("geminga/v1/common.proto").registered().schema().type());
-        isDamaged("its type is geminga.v1.DoneRequest.Reject, not", () -> client.typed(topic, ValueSerde.protobuf(DoneRequest.Release.class)).decode(message));
+        isUndecodable("its type is geminga.v1.DoneRequest.Reject, not", () -> client.typed(topic, ValueSerde.protobuf(DoneRequest.Release.class)).decode(message));
     }
 }

@@ -15,7 +15,7 @@ abstract class WithServer {
 
     final Client client = Client.builder(address).build();
     final String topic = UUID.randomUUID().toString();
-    final Subscription queue = client.subscription(topic, "s").create(Subscription.Type.SHARED, Subscription.Start.EARLIEST);
+    final Subscription queue = client.subscription(topic, "s").type(Subscription.Type.SHARED).start(Subscription.Start.EARLIEST);
 
     @BeforeAll
     static void start() throws IOException, InterruptedException {
@@ -31,6 +31,6 @@ abstract class WithServer {
     /** Sends the dead letters of the queue to this consumer. Call it before the queue is opened. */
     Consumer deadLetters() throws InterruptedException {
         queue.deadLetterTopic(topic + "-dead");
-        return client.subscription(topic + "-dead", "s").create(Subscription.Type.EXCLUSIVE, Subscription.Start.EARLIEST).consumer();
+        return client.subscription(topic + "-dead", "s").type(Subscription.Type.EXCLUSIVE).start(Subscription.Start.EARLIEST).consumer();
     }
 }

@@ -1,6 +1,7 @@
 package io.geminga.spring;
 
 import io.geminga.Client;
+import io.opentelemetry.api.OpenTelemetry;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -18,12 +19,13 @@ public final class GemingaAutoConfiguration {
 
     @Bean
     @ConditionalOnMissingBean
-    Client gemingaClient(GemingaProperties properties, ObjectProvider<GemingaClientCustomizer> customizers) {
+    Client gemingaClient(GemingaProperties properties, ObjectProvider<OpenTelemetry> telemetry, ObjectProvider<GemingaClientCustomizer> customizers) {
         var builder = Client.builder(properties.server()).openTimeout(properties.openTimeout());
         if (properties.token() != null && !properties.token().isEmpty()) builder.token(properties.token());
         if (properties.tokenFile() != null) builder.tokenFile(properties.tokenFile());
         if (properties.caFile() != null) builder.caFile(properties.caFile());
         if (properties.certFile() != null) builder.clientCertificate(properties.certFile(), properties.keyFile());
+        telemetry.ifUnique(bean -> builder.meterProvider(bean.getMeterProvider()));
         customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
         return builder.build();
     }

@@ -91,7 +91,7 @@ public record GemingaProperties(
             @DefaultValue("earliest") Subscription.Start start,
             Integer attemptsMax,
             Duration backoff,
-            @DefaultValue("1m") Duration backoffMax,
+            @DefaultValue("10m") Duration backoffMax,
             Integer concurrency,
             @DefaultValue("5m") Duration processingTimeMax,
             @DefaultValue("30s") Duration stopTimeout,

@@ -132,8 +132,8 @@ record ListenerFactory(ConfigurableListableBeanFactory beans, Client client, Gem
         Subscription subscription = client.subscription(topic, name).stopTimeout(defaults.stopTimeout())
                 .processingTimeMax(option("processingTimeMax", listener.processingTimeMax(), Duration.class, defaults.processingTimeMax()));
         if (!defaults.create()) return subscription;
-        subscription.create(option("type", listener.type(), Subscription.Type.class, defaults.type()),
-                option("start", listener.start(), Subscription.Start.class, defaults.start()));
+        subscription.type(option("type", listener.type(), Subscription.Type.class, defaults.type()))
+                .start(option("start", listener.start(), Subscription.Start.class, defaults.start()));
         Integer attemptsMax = option("attemptsMax", listener.attemptsMax(), Integer.class, defaults.attemptsMax());
         if (attemptsMax != null) subscription.attemptsMax(attemptsMax);
         if (defaults.backoff() != null) subscription.backoff(defaults.backoff(), defaults.backoffMax());

@@ -6,6 +6,11 @@ import com.google.protobuf.StringValue;
 import io.geminga.Message;
 import io.geminga.Received;
 import io.geminga.ValueSerde;
+import io.opentelemetry.api.OpenTelemetry;
+import io.opentelemetry.api.metrics.MeterProvider;
+import io.opentelemetry.api.trace.TracerProvider;
+import io.opentelemetry.context.propagation.ContextPropagators;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -110,6 +115,36 @@ class ListenerTest extends WithServer {
             context.getBean(GemingaTemplate.class).send(out, "k", null);
             assertThat(seen.next()).isEqualTo("k deleted");
             assertThat(client.schemas().version(in + "-value").registered().typeName()).isEqualTo("PROTOBUF");
+            assertThat(client.admin().describeSubscription(in, "s").settings().backoffMax()).contains(Duration.ofMinutes(10));
+        });
+    }
+
+    /** Reports the name of each meter that it is asked for. */
+    record Telemetry(Seen seen) implements OpenTelemetry {
+        @Override
+        public MeterProvider getMeterProvider() {
+            return name -> {
+                seen.add(name);
+                return MeterProvider.noop().meterBuilder(name);
+            };
+        }
+
+        @Override
+        public TracerProvider getTracerProvider() {
+            return TracerProvider.noop();
+        }
+
+        @Override
+        public ContextPropagators getPropagators() {
+            return ContextPropagators.noop();
+        }
+    }
+
+    @Test
+    void metricsGoToTheApplicationsOpenTelemetry() {
+        application.withBean(OpenTelemetry.class, () -> new Telemetry(seen)).run(context -> {
+            context.getBean(GemingaTemplate.class).send(out, "k", "tea").join();
+            assertThat(seen.next()).isEqualTo("geminga");
         });
     }
 }

@@ -4,7 +4,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.geminga.Client;
-import io.geminga.DeadLetters;
+import io.geminga.DeadLetter;
 import io.geminga.Message;
 import io.geminga.Standalone;
 import io.geminga.Stored;
@@ -73,7 +73,7 @@ abstract class WithServer {
 
     List<String> deadLetterReasons() throws InterruptedException {
         awaitNoBacklog();
-        return client.admin().deadLetters(in, "s").list(100).stream().map(DeadLetters.Letter::reason).toList();
+        return client.admin().listDeadLetters(in, "s", 100).stream().map(DeadLetter::reason).toList();
     }
 
     /** Returns all that a topic of one segment has. A last message marks the end. */

@@ -7,16 +7,16 @@ import java.util.List;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
 
-class DeadLettersTest {
+class DeadLetterFilterTest {
     @Test
     void aConditionJoinsThoseOfOtherKindsAndNeverReplacesItsOwn() {
-        List<UnaryOperator<DeadLetters>> conditions = List.of(it -> it.withIds(List.of("0:1")), it -> it.withKey(""), it -> it.withHeader("region", ""),
+        List<UnaryOperator<DeadLetterFilter>> conditions = List.of(it -> it.withIds(List.of("0:1")), it -> it.withKey(""), it -> it.withHeader("region", ""),
                 it -> it.withReason("late"), it -> it.since(Instant.EPOCH), it -> it.until(Instant.EPOCH));
-        var letters = new DeadLetters(null, "public/default/orders", "billing");
+        var filter = new DeadLetterFilter();
         for (var condition : conditions) {
-            DeadLetters narrower = condition.apply(letters);
+            DeadLetterFilter narrower = condition.apply(filter);
             assertThrows(IllegalStateException.class, () -> condition.apply(narrower));
-            letters = narrower;
+            filter = narrower;
         }
     }
 }
