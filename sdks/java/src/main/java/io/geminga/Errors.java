@@ -104,7 +104,7 @@ final class Errors {
     /** Returns the value of a metric's {@code error.type}: a refusal's reason, or else the error's kind. */
     static String type(GemingaException error) {
         return switch (error) {
-            case GemingaException.Undecodable _ -> "damaged";
+            case GemingaException.Damaged _ -> "damaged";
             case Refused refused -> refused.reason().name();
             case Unavailable _ -> "unavailable";
             case GemingaException.NotSent _ -> "not_sent";

@@ -83,10 +83,17 @@ public abstract sealed class GemingaException extends RuntimeException {
         }
     }
 
-    /** A message or its value cannot be decoded, and another attempt would fail too. Its reason is {@link Reason#READ_DAMAGED}. */
-    public static final class Undecodable extends Refused {
-        Undecodable(String message, Throwable cause) {
+    /** A message is damaged, and another attempt would fail too. Its reason is {@link Reason#READ_DAMAGED}. */
+    public static sealed class Damaged extends Refused {
+        Damaged(String message, Throwable cause) {
             super(Errors.printable(message), cause);
+        }
+    }
+
+    /** The value of a message cannot be decoded. */
+    public static final class Undecodable extends Damaged {
+        Undecodable(String message, Throwable cause) {
+            super(message, cause);
         }
     }
 

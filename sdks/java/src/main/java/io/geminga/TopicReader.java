@@ -8,8 +8,8 @@ import geminga.v1.ReadMessage;
 import geminga.v1.ReadRequest;
 import geminga.v1.ReadResponse;
 import io.geminga.GemingaException.Closed;
+import io.geminga.GemingaException.Damaged;
 import io.geminga.GemingaException.Refused;
-import io.geminga.GemingaException.Undecodable;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -19,7 +19,7 @@ import java.util.concurrent.CompletableFuture;
 
 /**
  * Reads a topic's messages without a subscription: each once, and each key in order. It retries while the cluster is unavailable. For a message that cannot be
- * decoded a call throws {@link Undecodable}, and the next one goes on behind it.
+ * decoded a call throws {@link Damaged}, and the next one goes on behind it.
  */
 public final class TopicReader implements AutoCloseable {
     /** Short, because a silent server is noticed only after it. */
@@ -171,7 +171,7 @@ public final class TopicReader implements AutoCloseable {
         ReadMessage next = buffer.remove();
         receiving.count(1, next.hasMessage() ? null : "damaged");
         if (next.hasMessage()) return new Stored(next.getMessage(), next.getSegment(), next.getOffset(), next.getPublishTimeMs(), "");
-        throw new Undecodable("message " + next.getSegment() + ":" + next.getOffset() + " of " + template.getTopic() + " cannot be decoded: " + next.getDamage(), null);
+        throw new Damaged("message " + next.getSegment() + ":" + next.getOffset() + " of " + template.getTopic() + " cannot be decoded: " + next.getDamage(), null);
     }
 
     /** Returns the time to wait for an answer, or for the next call to be due. */
