@@ -2,6 +2,7 @@ package geminga
 
 import (
 	"container/heap"
+	"hash/maphash"
 	"slices"
 
 	pb "geminga.io/sdks/go/gemingav1"
@@ -62,6 +63,11 @@ type job struct {
 }
 
 func (j *job) waits() bool { return j.stage < jobInHandler }
+
+// ownTurn is equal for the deliveries of one message.
+func (j *job) ownTurn() uint64 {
+	return maphash.Comparable(turnSeed, ID{j.run.source.segment, j.hold.offset}) | 1
+}
 
 // jobRun is the jobs of one stored batch.
 type jobRun struct {
@@ -172,6 +178,26 @@ func (q *jobs) startHandler(j *job, turn uint64) bool {
 	return true
 }
 
+// keepTurn is for a job whose message may come again. If its handler runs without a turn, that takes the message's own. Until
+// then the hold stands for it, so most messages cost no entry in busy.
+func (q *jobs) keepTurn(j *job) {
+	if j.stage == jobInHandler && j.turn == 0 {
+		j.turn = j.ownTurn()
+		q.busy[j.turn] = nil
+	}
+}
+
+// earlierTurn is the turn that a handler keeps for an earlier delivery of the job's message; 0: none.
+func (q *jobs) earlierTurn(j *job) uint64 {
+	if len(q.busy) > 0 {
+		turn := j.ownTurn()
+		if _, isBusy := q.busy[turn]; isBusy {
+			return turn
+		}
+	}
+	return 0
+}
+
 func (q *jobs) endWait(j *job, stage jobStage, report *[]uint64) {
 	if j.stage == jobBlocked {
 		q.blocked--
@@ -250,6 +276,7 @@ func (q *jobs) onDrop(h *hold) {
 	if h.job.waits() {
 		q.fail(h.job)
 	}
+	q.keepTurn(h.job)
 	q.forget(h.job)
 }
 

@@ -118,6 +118,20 @@ func TestARevokedMessageDoesNotStartBesideItsRunningHandler(t *testing.T) {
 	}
 }
 
+func TestAMessageThatComesAgainWhileItIsHeldDoesNotStartBesideItsRunningHandler(t *testing.T) {
+	p := newWatched(Shared, time.Hour)
+	if len(p.jobs.busy) > 0 {
+		t.Error("a first delivery has a turn")
+	}
+	if p.deliver() != nil || p.jobs.blocked != 1 {
+		t.Fatal("the message is not blocked")
+	}
+	p.call.end(context.Background())
+	if p.finish(ask{verb: verbAccept}, p.message); p.startNext() == nil || p.deliver() != nil {
+		t.Error("the second delivery does not start, or the third does")
+	}
+}
+
 func TestAPrefetchedMessageHasOneHandlerAtATimeWhateverItsAttempt(t *testing.T) {
 	p := newWatched(Shared, time.Hour)
 	d, other := p.watchdog, p.watchdog.calls[1]

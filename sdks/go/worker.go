@@ -213,15 +213,14 @@ func (w *worker) settleUnseen(j *job, a ask, now instant) {
 	j.run.source.request(&j.hold, a, now)
 }
 
-// handlerTurn is turnOf, but a message without a turn has its own, since it may come again while its handler runs. hangs: that
-// handler is hung.
+// handlerTurn is turnOf, but a message without an order waits for the handler of its earlier delivery. hangs: that handler is hung.
 func (w *worker) handlerTurn(m *Received) (turn uint64, hangs bool) {
 	turn = w.turnOf(m)
 	isOrdered := turn != 0
 	if !isOrdered {
-		turn = ownTurn(m)
+		turn = w.jobs.earlierTurn(m.hold.job)
 	}
-	if w.overdue == 0 {
+	if w.overdue == 0 || turn == 0 {
 		return turn, false
 	}
 	holder := w.watchdog.holderOf(turn)
@@ -232,10 +231,6 @@ func (w *worker) handlerTurn(m *Received) (turn uint64, hangs bool) {
 	return turn, !isOrdered && isHung
 }
 
-func ownTurn(m *Received) uint64 {
-	return maphash.Comparable(turnSeed, ID{m.source.segment, m.hold.offset}) | 1
-}
-
 // failOverdue releases the unsettled messages of an overdue handler, and returns the turn that it keeps until it returns.
 func (w *worker) failOverdue(a ask, messages []*Received, now instant) uint64 {
 	for _, m := range messages {
@@ -243,7 +238,9 @@ func (w *worker) failOverdue(a ask, messages []*Received, now instant) uint64 {
 			m.source.request(m.hold, a, now)
 		}
 	}
-	return messages[0].hold.job.turn
+	j := messages[0].hold.job
+	w.jobs.keepTurn(j)
+	return j.turn
 }
 
 // onOverdue is called when the number of overdue handlers has changed.

@@ -95,6 +95,7 @@ func (s *working) onRun(sent *pb.JobRun, returnAt, now instant) *Error {
 				j.hold.suspect = &suspect{isolation: s.feed.isolationOf(d)}
 			}
 			if before := settles.byOffset.get(offset); before != nil {
+				s.jobs.keepTurn(before.job)
 				s.jobs.fail(before.job)
 			}
 			settles.delivered(&j.hold, now)
