@@ -25,12 +25,12 @@ const (
 // ask is what is to become of a message. Equal ones share a frame.
 type ask struct {
 	verb verb
+	// starts makes an extend the report that the application is about to get a suspect.
+	starts, isolated bool
 	// counts, backsOff and hasDelay are of a release; time is its delay, or the lease of an extend.
 	counts, backsOff, hasDelay bool
 	time                       time.Duration
 	reason                     string
-	// starts makes an extend the report that the application is about to get a suspect.
-	starts, isolated bool
 	// txn makes an accept pending until this transaction ends, and a release the report of its abort.
 	txn string
 }

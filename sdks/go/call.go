@@ -17,8 +17,7 @@ type call struct {
 
 	// mu is taken under a worker's lock, never the reverse.
 	mu sync.Mutex
-	// number changes with each start and end. messages is empty between two calls.
-	number   uint64
+	// messages is empty between two calls.
 	messages []*Received
 	// The processing time has begun at startedAt: with the call, or with an extend by extendedBy.
 	startedAt  instant
@@ -27,12 +26,6 @@ type call struct {
 	transactions []*Transaction
 	// overdue is nil while it is in time.
 	overdue *overdueCall
-}
-
-// callRef is the call that has got a message. The zero value is none.
-type callRef struct {
-	call   *call
-	number uint64
 }
 
 func newCall(ctx context.Context) *call {
@@ -44,10 +37,10 @@ func newCall(ctx context.Context) *call {
 func (c *call) begin(messages []*Received, now instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.number++
-	c.messages, c.startedAt, c.extendedBy = append(c.messages, messages...), now, 0
+	c.startedAt, c.extendedBy = now, 0
 	for _, m := range messages {
-		m.call = callRef{c, c.number}
+		c.messages = append(c.messages, m)
+		m.call, m.hold.inCall = c, true
 	}
 }
 
@@ -55,10 +48,15 @@ func (c *call) begin(messages []*Received, now instant) {
 func (c *call) end(ctx context.Context) (overdue *overdueCall, transactions []*Transaction) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	overdue, transactions = c.overdue, c.transactions
-	clear(c.messages)
-	c.number, c.messages, c.overdue, c.transactions = c.number+1, c.messages[:0], nil, nil
-	if overdue != nil {
+	for i, m := range c.messages {
+		m.hold.inCall, c.messages[i] = false, nil
+	}
+	c.messages = c.messages[:0]
+	if transactions = c.transactions; transactions != nil {
+		c.transactions = nil
+	}
+	if overdue = c.overdue; overdue != nil {
+		c.overdue = nil
 		c.ctx, c.cancel = context.WithCancelCause(ctx)
 	}
 	return overdue, transactions
@@ -74,14 +72,14 @@ func (c *call) name() string {
 	return name
 }
 
-// whileRunning calls change under the lock, unless the handler has returned.
-func (r callRef) whileRunning(change func(*call)) {
-	if r.call == nil {
+// whileHandled calls change under the lock of the message's call, unless it has none or its handler has returned.
+func (m *Received) whileHandled(change func(*call)) {
+	if m.call == nil {
 		return
 	}
-	r.call.mu.Lock()
-	defer r.call.mu.Unlock()
-	if r.call.number == r.number {
-		change(r.call)
+	m.call.mu.Lock()
+	defer m.call.mu.Unlock()
+	if m.hold.inCall {
+		change(m.call)
 	}
 }

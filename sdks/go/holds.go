@@ -40,6 +40,8 @@ type hold struct {
 	state  holdState
 	// inWork: it is counted in isolation.inWork.
 	inWork bool
+	// inCall: its handler runs. It is under the lock of that call.
+	inCall bool
 	// era is that of the holds when it was delivered, or granted.
 	era uint32
 	// lease is 0 where it is held while connected. It is extended at renewAt, but not from keepUntil on.

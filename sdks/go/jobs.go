@@ -89,6 +89,7 @@ func newJobs() jobs { return jobs{busy: map[uint64][]*job{}} }
 // add numbers the jobs of a run. after is as in its frame.
 func (q *jobs) add(run *jobRun, after []uint64) {
 	q.runs, q.waiting, run.waiting = append(q.runs, run), q.waiting+len(run.jobs), len(run.jobs)
+	q.arrived = slices.Grow(q.arrived, len(run.jobs))
 	for i := range run.jobs {
 		j := &run.jobs[i]
 		q.last++

@@ -18,7 +18,8 @@ type Received struct {
 
 	source *source
 	hold   *hold
-	call   callRef
+	// call is nil unless a pool has given it to a handler.
+	call *call
 	// recorded is set for a message of gemingatest, which has no source.
 	recorded *recording.Log
 }
@@ -98,6 +99,6 @@ func (m *Received) Extend(ctx context.Context, lease time.Duration) error {
 
 // ExtendAsync is Extend without the wait.
 func (m *Received) ExtendAsync(lease time.Duration) Settling {
-	m.call.whileRunning(func(c *call) { c.startedAt, c.extendedBy = monotonic(), lease })
+	m.whileHandled(func(c *call) { c.startedAt, c.extendedBy = monotonic(), lease })
 	return m.ask(ask{verb: verbExtend, time: lease})
 }

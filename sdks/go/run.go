@@ -19,6 +19,9 @@ const (
 	failurePeriod   = 10 * time.Second
 )
 
+// errGoroutineEnded is the result of a handler that neither returns nor panics.
+var errGoroutineEnded = errors.New("the handler has ended its goroutine")
+
 // Handler processes a message. If it has not settled the message itself, nil accepts it, and an error or a panic releases it, is
 // logged, and is the reason in its dead letter. ctx has the trace context and the baggage of the send, and ends
 // with that of [Consumer.Run], or when the handler has outlasted its processing time: then its attempt has failed, whatever it returns.
@@ -278,7 +281,7 @@ func (r *runner) call(c *call, now instant, handler func(context.Context) error,
 	}
 	isolation.inWork.Add(1) // the handler can crash the process even after its message is settled or revoked
 	defer isolation.inWork.Add(-1)
-	err := errors.New("the handler has ended its goroutine")
+	err := errGoroutineEnded
 	c.begin(messages, now)
 	processing := r.consumer.feed.processing
 	since := processing.begin()

@@ -140,7 +140,7 @@ func (t *Transaction) Accept(m *Received) error {
 		return err
 	}
 	t.accepts(m.source.feed.topic, m.source.feed.open.Subscription, m.source.segment)
-	m.call.whileRunning(func(c *call) {
+	m.whileHandled(func(c *call) {
 		if !slices.Contains(c.transactions, t) {
 			c.transactions = append(c.transactions, t)
 			t.mu.Lock()

@@ -89,6 +89,17 @@ func TestAnExtendBeginsTheProcessingTimeAgain(t *testing.T) {
 	}
 }
 
+func TestAnExtendAfterItsHandlerGivesTheNextCallNoTime(t *testing.T) {
+	p := newWatched(Shared, time.Hour)
+	p.call.end(context.Background())
+	p.finish(ask{verb: verbAccept}, p.message)
+	p.call.begin([]*Received{p.deliver()}, p.now)
+	p.message.ExtendAsync(3 * time.Hour)
+	if p.pass(2 * time.Hour); p.call.ctx.Err() == nil {
+		t.Error("the next handler is not cancelled")
+	}
+}
+
 func TestWithoutAChosenLimitALongHandlerIsOnlyLoggedOnce(t *testing.T) {
 	p := newWatched(Exclusive, 0)
 	if p.pass(time.Hour, time.Hour); p.call.ctx.Err() != nil || strings.Count(p.logged.String(), "ProcessingTimeMax") != 1 {
