@@ -6,6 +6,11 @@ import type { Delivery, OffsetRange } from "../gen/geminga/v1/subscriber.js";
 import type { HeldJobs, Jobs } from "../gen/geminga/v1/workers.js";
 import type { HandlerSlot } from "./handlers.js";
 
+/** Equal for jobs whose handlers must not overlap; empty: none. */
+type Lane = string | number;
+
+const NUMBERED_SEGMENTS = 4096;
+
 export interface Job {
   /** Unlike on the wire, it keeps rising over the streams. */
   readonly number: number;
@@ -14,8 +19,7 @@ export interface Job {
   readonly delivery: Delivery;
   /** The segment and the handle, as a key. */
   readonly holder: string;
-  /** Equal for jobs whose handlers must not overlap; empty: none. */
-  readonly lane: string;
+  readonly lane: Lane;
   readonly message: Message;
   readonly expiresAt: number;
   readonly returnAt: number;
@@ -46,7 +50,7 @@ export class JobTable {
   /** The waiting jobs whose lane has a handler that goes on after its own job was settled or revoked. */
   readonly blocked = new Set<Job>();
   /** The lanes with a running handler, each with its blocked jobs. */
-  readonly #busy = new Map<string, Job[]>();
+  readonly #busy = new Map<Lane, Job[]>();
   /** The waiting jobs that may start, by number. Some may have ended since. */
   #ready: Job[] = [];
   readonly #waiting = new Set<Job>();
@@ -116,7 +120,7 @@ export class JobTable {
 
   /** The waiting jobs that cannot start before the overdue handler of these has returned. */
   waitingFor(running: readonly Job[]): Job[] {
-    return [...this.#waiting].filter((job) => running.some(({ lane }) => lane && lane === job.lane));
+    return [...this.#waiting].filter((job) => running.some(({ lane }) => lane !== "" && lane === job.lane));
   }
 
   start(job: Job, now: number): void {
@@ -128,7 +132,7 @@ export class JobTable {
   }
 
   onHandlerStart({ lane }: Job): void {
-    if (lane) this.#busy.set(lane, []);
+    if (lane !== "") this.#busy.set(lane, []);
   }
 
   onHandlerEnd({ lane }: Job): void {
@@ -221,11 +225,11 @@ export class JobTable {
   }
 
   /** A message without an order is its own lane, since it may come again while its handler runs. */
-  #laneOf(segment: number, offset: number, { key }: Message): string {
+  #laneOf(segment: number, offset: number, { key }: Message): Lane {
     if (!this.waitsForAccept) return "";
     const isByKey = this.type === SubscriptionType.KEY_SHARED;
     if (!isByKey && this.type !== SubscriptionType.SHARED) return `${segment}`;
-    return isByKey && key ? `/${key.toString("latin1")}` : `${segment}:${offset}`;
+    return isByKey && key ? `/${key.toString("latin1")}` : ownLane(segment, offset);
   }
 
   #makeReady(job: Job): void {
@@ -258,6 +262,12 @@ export function* offsetsOf(ranges: OffsetRange[]): Generator<number, undefined> 
 export function nameOf(jobs: readonly Job[]): string {
   const { segment, offset, delivery } = jobs[0] as Job;
   return `segment ${segment}, offset ${offset}, attempt ${delivery.attempt}${jobs.length > 1 ? ` (a batch of ${jobs.length})` : ""}`;
+}
+
+/** A number where that is exact, since a map takes much longer for a new string. */
+function ownLane(segment: number, offset: number): Lane {
+  const number = offset * NUMBERED_SEGMENTS + segment;
+  return segment < NUMBERED_SEGMENTS && Number.isSafeInteger(number) ? number : `${segment}:${offset}`;
 }
 
 function holderOf(segment: number, handle: Buffer): string {

@@ -28,9 +28,10 @@ class Pool {
   }
 
   /** Returns the handler that the job gets, if any. */
-  arrive(offset: number, key = "k"): HandlerSlot | undefined {
+  arrive(offset: number, key = "k", segment = 0): HandlerSlot | undefined {
     const run = {
       firstNumber: ++this.#numbers,
+      segment,
       delivery: { deliver: rangesOf([offset]) },
       messages: [{ key: Buffer.from(key) }],
     };
@@ -74,6 +75,17 @@ test("a revoked message does not start beside its running handler, and starts wh
   it.handlers.onEnd(slot);
   ok(it.startNext());
   deepEqual(it.settles, []);
+});
+
+test("a message without an order waits only for its own handler, whatever its segment and offset", () => {
+  const places = [0, 1, 4095, 4096].flatMap((segment) => [0, 1, 2 ** 52].map((offset) => ({ segment, offset })));
+  for (const running of places) {
+    for (const next of places) {
+      const it = new Pool();
+      it.arrive(running.offset, "k", running.segment);
+      equal(it.arrive(next.offset, "k", next.segment) === undefined, next === running, JSON.stringify([running, next]));
+    }
+  }
 });
 
 test("extend lets the time begin again", () => {
