@@ -437,6 +437,9 @@ async fn hidden_segments_are_loaded_unasked_and_prepare_needs_no_other() {
     cluster.start_broker(|settings| settings.broker.unasked_interval = often).await;
     let backlog = "geminga_broker_subscription_backlog{";
     eventually("the undecided one is found", async || cluster.metric(backlog) == 1).await;
+    // At that interval, maintenance may load the topic's own segment at any moment.
+    cluster.kill().await;
+    cluster.start_broker(|_| {}).await;
     let client = cluster.client().await;
     eventually("it is served", async || prepare(&client, message("k", "x"), 0).await.is_ok()).await;
     let request = DescribeTopicRequest { name: TOPIC.into() };
