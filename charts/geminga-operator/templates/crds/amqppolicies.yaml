@@ -72,8 +72,8 @@ spec:
                   rule: self == oldSelf
               definition:
                 description: >-
-                  RabbitMQ's keys, such as max-length. Limits also apply to the messages
-                  that are already queued.
+                  RabbitMQ's keys, such as max-length. Limits also apply to the messages that are
+                  already queued.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               deletionPolicy:
