@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -84,15 +85,21 @@ def examples_of_the_manual(workers: bool) -> list[str]:
     return [example for example in examples if ("SIGTERM" in example) == workers]
 
 
-def test_every_example_of_the_manual_runs_and_prints_what_it_says(tmp_path: Path) -> None:
-    examples = examples_of_the_manual(workers=False)
-    assert len(examples) >= 9
-    pythons = [sys.executable, os.environ["GEMINGA_OLDEST_PYTHON"]]
-    with standalone(tmp_path) as server:
-        for number, example in enumerate(examples):
-            said = re.findall(r"# prints (.*)", example)
-            printed = run(example.replace("127.0.0.1:8650", server.address), "", "", pythons[number % 2])
-            assert printed.splitlines() == said, example
+EXAMPLES = examples_of_the_manual(workers=False)
+
+
+@pytest.fixture(scope="module")
+def address_of_examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Of a new standalone, which the examples use in the manual's order."""
+    with standalone(tmp_path_factory.mktemp("examples")) as server:
+        yield server.address
+
+
+@pytest.mark.parametrize("number", range(max(len(EXAMPLES), 9)))  # fewer would mean that the search has missed some
+def test_an_example_of_the_manual_runs_and_prints_what_it_says(address_of_examples: str, number: int) -> None:
+    example, python = EXAMPLES[number], [sys.executable, os.environ["GEMINGA_OLDEST_PYTHON"]][number % 2]
+    printed = run(example.replace("127.0.0.1:8650", address_of_examples), "", "", python)
+    assert printed.splitlines() == re.findall(r"# prints (.*)", example), example
 
 
 @pytest.mark.parametrize("number", [0, 1])
