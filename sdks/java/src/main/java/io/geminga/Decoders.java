@@ -1,5 +1,6 @@
 package io.geminga;
 
+import io.geminga.GemingaException.Damaged;
 import io.geminga.GemingaException.Undecodable;
 import io.geminga.Schemas.Payload;
 import io.geminga.Schemas.Registered;
@@ -37,8 +38,10 @@ final class Decoders<T> {
         try {
             payload = registry.valueOf(message, waiting).orElse(null);
             decoder = decoder(payload, waiting);
+        } catch (Undecodable error) {
+            throw error;
         } catch (GemingaException error) {
-            if (error.is(Reason.SCHEMA_NOT_FOUND) || error.is(Reason.SUBJECT_NOT_FOUND)) throw undecodable(error.getMessage(), error);
+            if (error instanceof Damaged || error.is(Reason.SCHEMA_NOT_FOUND) || error.is(Reason.SUBJECT_NOT_FOUND)) throw undecodable(error.getMessage(), error);
             throw error;
         }
         return inLibrary(() -> Objects.requireNonNull(decoder.decode(payload == null ? message.value() : payload.data()), "it is null"));

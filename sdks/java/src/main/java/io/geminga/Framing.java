@@ -5,7 +5,7 @@ import com.google.protobuf.CodedInputStream;
 import com.google.protobuf.CodedOutputStream;
 import geminga.v1.Common.Header;
 import geminga.v1.GetSchemaRequest;
-import io.geminga.GemingaException.Undecodable;
+import io.geminga.GemingaException.Damaged;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
@@ -76,13 +76,13 @@ final class Framing {
         CodedInputStream input = data.newCodedInput();
         try {
             int count = input.readSInt32();
-            if (count < 0 || count > INDEXES_MAX) throw new Undecodable(malformed, null);
+            if (count < 0 || count > INDEXES_MAX) throw new Damaged(malformed, null);
             var indexes = new ArrayList<Integer>();
             for (int i = 0; i < count; i++) indexes.add(input.readSInt32());
-            if (indexes.stream().anyMatch(index -> index < 0)) throw new Undecodable(malformed, null);
+            if (indexes.stream().anyMatch(index -> index < 0)) throw new Damaged(malformed, null);
             return new Indexed(count == 0 ? FIRST_MESSAGE : List.copyOf(indexes), data.substring(input.getTotalBytesRead()));
         } catch (IOException error) {
-            throw new Undecodable(malformed, error);
+            throw new Damaged(malformed, error);
         }
     }
 
