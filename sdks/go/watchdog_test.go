@@ -89,6 +89,17 @@ func TestAnExtendBeginsTheProcessingTimeAgain(t *testing.T) {
 	}
 }
 
+func TestAnExtendAfterItsHandlerGivesTheNextCallNoTime(t *testing.T) {
+	p := newWatched(Shared, time.Hour)
+	p.call.end(context.Background())
+	p.finish(ask{verb: verbAccept}, p.message)
+	p.call.begin([]*Received{p.deliver()}, p.now)
+	p.message.ExtendAsync(3 * time.Hour)
+	if p.pass(2 * time.Hour); p.call.ctx.Err() == nil {
+		t.Error("the next handler is not cancelled")
+	}
+}
+
 func TestWithoutAChosenLimitALongHandlerIsOnlyLoggedOnce(t *testing.T) {
 	p := newWatched(Exclusive, 0)
 	if p.pass(time.Hour, time.Hour); p.call.ctx.Err() != nil || strings.Count(p.logged.String(), "ProcessingTimeMax") != 1 {
@@ -115,6 +126,20 @@ func TestARevokedMessageDoesNotStartBesideItsRunningHandler(t *testing.T) {
 	p.call.end(context.Background())
 	if p.finish(ask{verb: verbAccept}, p.message); p.startNext() == nil || len(p.flow().Settles) > 0 {
 		t.Error("the message does not start, or is settled")
+	}
+}
+
+func TestAMessageThatComesAgainWhileItIsHeldDoesNotStartBesideItsRunningHandler(t *testing.T) {
+	p := newWatched(Shared, time.Hour)
+	if len(p.jobs.busy) > 0 {
+		t.Error("a first delivery has a turn")
+	}
+	if p.deliver() != nil || p.jobs.blocked != 1 {
+		t.Fatal("the message is not blocked")
+	}
+	p.call.end(context.Background())
+	if p.finish(ask{verb: verbAccept}, p.message); p.startNext() == nil || p.deliver() != nil {
+		t.Error("the second delivery does not start, or the third does")
 	}
 }
 
