@@ -140,8 +140,8 @@ impl AmqpMessage {
         }
     }
 
-    /// The record that stores it. Consumers do not get the header `BCC`.
-    pub(crate) fn record(&self, copies: &Copies) -> Record {
+    /// The header with all that only AMQP needs. Consumers do not get the header `BCC`.
+    fn envelope(&self, copies: &Copies) -> Header {
         let properties = &self.properties;
         let mut envelope = Vec::with_capacity(128);
         envelope.push(ENVELOPE_FORMAT);
@@ -157,23 +157,27 @@ impl AmqpMessage {
                     .append(&mut envelope);
             }
         }
+        Header { name: ENVELOPE_HEADER.to_owned(), value: envelope.into() }
+    }
+
+    /// The record that stores it.
+    pub(crate) fn record(&self, copies: &Copies) -> Record {
+        let properties = &self.properties;
         let mut record = Record {
             value: Some(self.body.clone()),
             event_time_ms: properties.timestamp.and_then(|seconds| seconds.checked_mul(1_000)),
             ..with_headers(properties, self.routing_key.as_bytes())
         };
-        record
-            .more_headers
-            .push(Header { name: ENVELOPE_HEADER.to_owned(), value: envelope.into() });
+        record.more_headers.push(self.envelope(copies));
         record
     }
 
     /// Takes the publisher out of this message's record, so that the readers of a queue do not see its name.
     pub(crate) fn forget_publisher(&self, copies: &Copies, record: &mut Record) {
         if !copies.publisher.is_empty() {
-            let mut without = self.record(&Copies { publisher: Vec::new(), ..copies.clone() });
+            let without = self.envelope(&Copies { publisher: Vec::new(), ..copies.clone() });
             record.more_headers.retain(|header| header.name != ENVELOPE_HEADER);
-            record.more_headers.extend(without.more_headers.pop());
+            record.more_headers.push(without);
         }
     }
 

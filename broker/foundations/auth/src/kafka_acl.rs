@@ -74,7 +74,8 @@ pub const ANONYMOUS: &str = "User:ANONYMOUS";
 pub const EVERYONE: &str = "User:*";
 /// The only name of the resource type [`CLUSTER`].
 const CLUSTER_NAME: &str = "kafka-cluster";
-/// Begins the alias under which Kafka's clients see a dead-letter topic.
+/// Begins the alias under which Kafka's clients see a dead-letter topic. Kafka reserves names that begin with two underscores; a
+/// topic that has such a name is reached by its full name.
 pub const ALIAS_PREFIX: &str = "__dlq.";
 
 /// A principal as Kafka's ACL entries name it.

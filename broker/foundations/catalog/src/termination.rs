@@ -13,15 +13,13 @@ const ALL: &str = "all";
 
 /// The terminated ones of a topic with this many segments.
 pub(crate) fn terminated_in(attributes: &KafkaTopic, segments: u32) -> BTreeSet<u32> {
-    match attributes.annotations.get(ANNOTATION).map(String::as_str) {
-        None => BTreeSet::new(),
-        Some(ALL) => (0..segments).collect(),
-        Some(listed) => numbers(listed).collect(),
-    }
+    numbers(attributes, segments).collect()
 }
 
-fn numbers(listed: &str) -> impl Iterator<Item = u32> {
-    listed.split(',').filter_map(|number| number.parse().ok())
+fn numbers(attributes: &KafkaTopic, segments: u32) -> impl Iterator<Item = u32> {
+    let listed = attributes.annotations.get(ANNOTATION).map_or("", String::as_str);
+    let all = if listed == ALL { 0..segments } else { 0..0 };
+    all.chain(listed.split(',').filter_map(|number| number.parse().ok()))
 }
 
 impl Topic {
@@ -31,11 +29,7 @@ impl Topic {
 
     #[must_use]
     pub fn is_terminated(&self, segment: u32) -> bool {
-        match self.kafka.annotations.get(ANNOTATION).map(String::as_str) {
-            None => false,
-            Some(ALL) => (segment as usize) < self.segments.len(),
-            Some(listed) => numbers(listed).any(|number| number == segment),
-        }
+        numbers(&self.kafka, self.segments.len() as u32).any(|number| number == segment)
     }
 
     /// Marks one segment, or all.

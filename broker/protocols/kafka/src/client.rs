@@ -13,8 +13,7 @@ use geminga_proto::{
 
 use super::{Kafka, failure::Failure};
 
-/// Some clients reject `~` in names, so `__dlq.orders..billing` is an alias of the dead-letter topic `orders~billing~dlq`. Kafka
-/// reserves names that begin with two underscores; a topic that has such a name is reached by its full name.
+/// Stands for `~`, which some clients reject: `__dlq.orders..billing` is an alias of the dead-letter topic `orders~billing~dlq`.
 const ALIAS_TILDE: &str = "..";
 
 /// A client that has logged in, or on whose behalf another broker relays.
