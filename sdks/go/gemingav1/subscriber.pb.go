@@ -348,9 +348,11 @@ type OpenConsume struct {
 	// have ranges or none, and an overlap is refused with CONSUMER_EXISTS. Since feature level 18.
 	KeySlots []*SlotRange `protobuf:"bytes,50,rep,name=key_slots,json=keySlots,proto3" json:"key_slots,omitempty"`
 	// With `reader`. Brokers before feature level 18 ignore it.
-	ReaderName    *ReaderName `protobuf:"bytes,51,opt,name=reader_name,json=readerName,proto3" json:"reader_name,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReaderName *ReaderName `protobuf:"bytes,51,opt,name=reader_name,json=readerName,proto3" json:"reader_name,omitempty"`
+	// The client understands `sparse`, `same_handle` and `same_producer` of a `Delivery`. Brokers before 0.5.0 ignore it.
+	ShortDeliveries bool `protobuf:"varint,52,opt,name=short_deliveries,json=shortDeliveries,proto3" json:"short_deliveries,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *OpenConsume) Reset() {
@@ -598,6 +600,13 @@ func (x *OpenConsume) GetReaderName() *ReaderName {
 		return x.ReaderName
 	}
 	return nil
+}
+
+func (x *OpenConsume) GetShortDeliveries() bool {
+	if x != nil {
+		return x.ShortDeliveries
+	}
+	return false
 }
 
 // Both ends are inclusive. A key's slot is the lower 16 bits of its hash, or 1 if those are 0.
@@ -2647,8 +2656,8 @@ func (x *Revoked) GetAll() bool {
 	return false
 }
 
-// A run of messages of one stored batch. `payload` is the whole stored batch; the consumer skips records that are not
-// in `deliver` (offsets settled before).
+// Messages of one stored batch. `payload` is that batch or a part of it, with `count` records from `base_offset` on. The consumer skips
+// records that are not in `deliver`: they are settled, or for others, and may be empty.
 type Delivery struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	BaseOffset       uint64                 `protobuf:"varint,1,opt,name=base_offset,json=baseOffset,proto3" json:"base_offset,omitempty"`
@@ -2692,7 +2701,14 @@ type Delivery struct {
 	// The rest of the message's TTL, from a moment between the `Take` and this frame; 0: it does not expire. Since feature level 17 also with
 	// `OpenConsume.reports_starts` on exclusive and failover subscriptions: after this time from the frame's arrival, the client releases
 	// the message without `counts` instead of starting it.
-	ExpiresInMs   []uint64 `protobuf:"varint,32,rep,packed,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
+	ExpiresInMs []uint64 `protobuf:"varint,32,rep,packed,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
+	// These three are only for a stream with `short_deliveries`. `payload`, `priority`, `ttl_ms` and `deliver_at_ms` have nothing for the
+	// offsets that are not in `deliver`: the first record is that of its first offset, and so on. `count` still includes those offsets.
+	Sparse bool `protobuf:"varint,40,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	// `handle` is left out, because it is that of the stream's previous delivery.
+	SameHandle bool `protobuf:"varint,41,opt,name=same_handle,json=sameHandle,proto3" json:"same_handle,omitempty"`
+	// The same for `producer_name`.
+	SameProducer  bool `protobuf:"varint,42,opt,name=same_producer,json=sameProducer,proto3" json:"same_producer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2893,6 +2909,27 @@ func (x *Delivery) GetExpiresInMs() []uint64 {
 		return x.ExpiresInMs
 	}
 	return nil
+}
+
+func (x *Delivery) GetSparse() bool {
+	if x != nil {
+		return x.Sparse
+	}
+	return false
+}
+
+func (x *Delivery) GetSameHandle() bool {
+	if x != nil {
+		return x.SameHandle
+	}
+	return false
+}
+
+func (x *Delivery) GetSameProducer() bool {
+	if x != nil {
+		return x.SameProducer
+	}
+	return false
 }
 
 type Settled struct {
@@ -4794,7 +4831,7 @@ var File_geminga_v1_subscriber_proto protoreflect.FileDescriptor
 const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"\x1bgeminga/v1/subscriber.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xad\t\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\x1a\x1ageminga/v1/publisher.proto\"\xd8\t\n" +
 	"\vOpenConsume\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\rR\asegment\x12!\n" +
@@ -4828,7 +4865,8 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\x04feed\x18( \x01(\v2\x10.geminga.v1.FeedR\x04feed\x122\n" +
 	"\tkey_slots\x182 \x03(\v2\x15.geminga.v1.SlotRangeR\bkeySlots\x127\n" +
 	"\vreader_name\x183 \x01(\v2\x16.geminga.v1.ReaderNameR\n" +
-	"readerNameB\f\n" +
+	"readerName\x12)\n" +
+	"\x10short_deliveries\x184 \x01(\bR\x0fshortDeliveriesB\f\n" +
 	"\n" +
 	"_create_at\"5\n" +
 	"\tSlotRange\x12\x14\n" +
@@ -4959,7 +4997,7 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\aRevoked\x12/\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x17.geminga.v1.OffsetRangeR\x06ranges\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\fR\x06handle\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"\x9b\x06\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\xf9\x06\n" +
 	"\bDelivery\x12\x1f\n" +
 	"\vbase_offset\x18\x01 \x01(\x04R\n" +
 	"baseOffset\x12\x14\n" +
@@ -4988,7 +5026,11 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\vredelivered\x18\x14 \x01(\bR\vredelivered\x12\x10\n" +
 	"\x03lot\x18\x1e \x01(\rR\x03lot\x12\x18\n" +
 	"\afollows\x18\x1f \x03(\x04R\afollows\x12\"\n" +
-	"\rexpires_in_ms\x18  \x03(\x04R\vexpiresInMs\"I\n" +
+	"\rexpires_in_ms\x18  \x03(\x04R\vexpiresInMs\x12\x16\n" +
+	"\x06sparse\x18( \x01(\bR\x06sparse\x12\x1f\n" +
+	"\vsame_handle\x18) \x01(\bR\n" +
+	"sameHandle\x12#\n" +
+	"\rsame_producer\x18* \x01(\bR\fsameProducer\"I\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12(\n" +
 	"\x10mark_delete_next\x18\x02 \x01(\x04R\x0emarkDeleteNext\"v\n" +

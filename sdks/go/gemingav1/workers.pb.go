@@ -149,6 +149,9 @@ type OpenWork struct {
 	DecodesBatches bool `protobuf:"varint,14,opt,name=decodes_batches,json=decodesBatches,proto3" json:"decodes_batches,omitempty"`
 	// As in `Flow`.
 	OverdueHandlers uint32 `protobuf:"varint,15,opt,name=overdue_handlers,json=overdueHandlers,proto3" json:"overdue_handlers,omitempty"`
+	// The client understands `same_handle` and `same_producer` of a `Delivery`. They refer to the stream's previous `JobRun`, of any
+	// segment. No delivery of a job is `sparse`. Brokers before 0.5.0 ignore it.
+	ShortDeliveries bool `protobuf:"varint,16,opt,name=short_deliveries,json=shortDeliveries,proto3" json:"short_deliveries,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -286,6 +289,13 @@ func (x *OpenWork) GetOverdueHandlers() uint32 {
 		return x.OverdueHandlers
 	}
 	return 0
+}
+
+func (x *OpenWork) GetShortDeliveries() bool {
+	if x != nil {
+		return x.ShortDeliveries
+	}
+	return false
 }
 
 type HeldJobs struct {
@@ -667,7 +677,7 @@ type WorkReply_GoAway struct {
 }
 
 type WorkReply_Ping struct {
-	// Sent after each second without another frame, also before `opened`.
+	// Sent each second unless another frame waits, also before `opened`.
 	Ping *Ping `protobuf:"bytes,7,opt,name=ping,proto3,oneof"`
 }
 
@@ -1025,7 +1035,7 @@ const file_geminga_v1_workers_proto_rawDesc = "" +
 	"\x04open\x18\x01 \x01(\v2\x14.geminga.v1.OpenWorkH\x00R\x04open\x12&\n" +
 	"\x04flow\x18\x02 \x01(\v2\x10.geminga.v1.FlowH\x00R\x04flow\x12)\n" +
 	"\x05leave\x18\x03 \x01(\v2\x11.geminga.v1.LeaveH\x00R\x05leaveB\a\n" +
-	"\x05frame\"\xeb\x04\n" +
+	"\x05frame\"\x96\x05\n" +
 	"\bOpenWork\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12#\n" +
@@ -1042,7 +1052,8 @@ const file_geminga_v1_workers_proto_rawDesc = "" +
 	"\x06serial\x18\f \x01(\bR\x06serial\x12*\n" +
 	"\x11processing_ms_max\x18\r \x01(\x04R\x0fprocessingMsMax\x12'\n" +
 	"\x0fdecodes_batches\x18\x0e \x01(\bR\x0edecodesBatches\x12)\n" +
-	"\x10overdue_handlers\x18\x0f \x01(\rR\x0foverdueHandlersB\f\n" +
+	"\x10overdue_handlers\x18\x0f \x01(\rR\x0foverdueHandlers\x12)\n" +
+	"\x10short_deliveries\x18\x10 \x01(\bR\x0fshortDeliveriesB\f\n" +
 	"\n" +
 	"_create_at\"m\n" +
 	"\bHeldJobs\x12\x18\n" +

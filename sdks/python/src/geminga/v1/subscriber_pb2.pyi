@@ -82,7 +82,7 @@ HELD_BY_SCOUT_LIMIT: HeldBy
 HELD_BY_WAITS_FOR_PARENT: HeldBy
 
 class OpenConsume(_message.Message):
-    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue", "waits_for_active", "refunds_releases", "feed", "key_slots", "reader_name")
+    __slots__ = ("topic", "segment", "layout_epoch", "subscription", "consumer_name", "route", "create_at", "settings", "claims", "reader", "compacted", "heartbeat_ms", "resumes", "feature_level", "home", "reports_starts", "whole_batches", "priority", "temporary", "replaces", "inbox", "filter", "alone", "queue", "stopped", "as_queue", "waits_for_active", "refunds_releases", "feed", "key_slots", "reader_name", "short_deliveries")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -114,6 +114,7 @@ class OpenConsume(_message.Message):
     FEED_FIELD_NUMBER: _ClassVar[int]
     KEY_SLOTS_FIELD_NUMBER: _ClassVar[int]
     READER_NAME_FIELD_NUMBER: _ClassVar[int]
+    SHORT_DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     segment: int
     layout_epoch: int
@@ -145,7 +146,8 @@ class OpenConsume(_message.Message):
     feed: Feed
     key_slots: _containers.RepeatedCompositeFieldContainer[SlotRange]
     reader_name: ReaderName
-    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ..., waits_for_active: bool = ..., refunds_releases: bool = ..., feed: _Optional[_Union[Feed, _Mapping]] = ..., key_slots: _Optional[_Iterable[_Union[SlotRange, _Mapping]]] = ..., reader_name: _Optional[_Union[ReaderName, _Mapping]] = ...) -> None: ...
+    short_deliveries: bool
+    def __init__(self, topic: _Optional[str] = ..., segment: _Optional[int] = ..., layout_epoch: _Optional[int] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., route: _Optional[_Union[_common_pb2.Route, str]] = ..., create_at: _Optional[_Union[SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., reader: _Optional[_Union[ReadFrom, _Mapping]] = ..., compacted: bool = ..., heartbeat_ms: _Optional[int] = ..., resumes: bool = ..., feature_level: _Optional[int] = ..., home: _Optional[_Union[Home, str]] = ..., reports_starts: bool = ..., whole_batches: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., priority: _Optional[int] = ..., temporary: bool = ..., replaces: _Optional[int] = ..., inbox: bool = ..., filter: _Optional[str] = ..., alone: bool = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., stopped: bool = ..., as_queue: bool = ..., waits_for_active: bool = ..., refunds_releases: bool = ..., feed: _Optional[_Union[Feed, _Mapping]] = ..., key_slots: _Optional[_Iterable[_Union[SlotRange, _Mapping]]] = ..., reader_name: _Optional[_Union[ReaderName, _Mapping]] = ..., short_deliveries: bool = ...) -> None: ...
 
 class SlotRange(_message.Message):
     __slots__ = ("first", "last")
@@ -444,7 +446,7 @@ class Revoked(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., handle: _Optional[bytes] = ..., all: bool = ...) -> None: ...
 
 class Delivery(_message.Message):
-    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms", "priority", "ttl_ms", "deliver_at_ms", "redelivered", "lot", "follows", "expires_in_ms")
+    __slots__ = ("base_offset", "count", "format", "codec", "uncompressed_size", "publish_time_ms", "producer_name", "lo_sequence", "hi_sequence", "deliver", "attempt", "handle", "payload", "traceparent", "lease_ms", "suspect", "isolation_ms", "priority", "ttl_ms", "deliver_at_ms", "redelivered", "lot", "follows", "expires_in_ms", "sparse", "same_handle", "same_producer")
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
@@ -469,6 +471,9 @@ class Delivery(_message.Message):
     LOT_FIELD_NUMBER: _ClassVar[int]
     FOLLOWS_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    SPARSE_FIELD_NUMBER: _ClassVar[int]
+    SAME_HANDLE_FIELD_NUMBER: _ClassVar[int]
+    SAME_PRODUCER_FIELD_NUMBER: _ClassVar[int]
     base_offset: int
     count: int
     format: _common_pb2.PayloadFormat
@@ -493,7 +498,10 @@ class Delivery(_message.Message):
     lot: int
     follows: _containers.RepeatedScalarFieldContainer[int]
     expires_in_ms: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., redelivered: bool = ..., lot: _Optional[int] = ..., follows: _Optional[_Iterable[int]] = ..., expires_in_ms: _Optional[_Iterable[int]] = ...) -> None: ...
+    sparse: bool
+    same_handle: bool
+    same_producer: bool
+    def __init__(self, base_offset: _Optional[int] = ..., count: _Optional[int] = ..., format: _Optional[_Union[_common_pb2.PayloadFormat, str]] = ..., codec: _Optional[_Union[_common_pb2.Codec, str]] = ..., uncompressed_size: _Optional[int] = ..., publish_time_ms: _Optional[int] = ..., producer_name: _Optional[str] = ..., lo_sequence: _Optional[int] = ..., hi_sequence: _Optional[int] = ..., deliver: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., attempt: _Optional[int] = ..., handle: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., lease_ms: _Optional[int] = ..., suspect: bool = ..., isolation_ms: _Optional[int] = ..., priority: _Optional[_Iterable[int]] = ..., ttl_ms: _Optional[_Iterable[int]] = ..., deliver_at_ms: _Optional[_Iterable[int]] = ..., redelivered: bool = ..., lot: _Optional[int] = ..., follows: _Optional[_Iterable[int]] = ..., expires_in_ms: _Optional[_Iterable[int]] = ..., sparse: bool = ..., same_handle: bool = ..., same_producer: bool = ...) -> None: ...
 
 class Settled(_message.Message):
     __slots__ = ("token", "mark_delete_next")

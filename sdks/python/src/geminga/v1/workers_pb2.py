@@ -28,7 +28,7 @@ from geminga.v1 import publisher_pb2 as geminga_dot_v1_dot_publisher__pb2
 from geminga.v1 import subscriber_pb2 as geminga_dot_v1_dot_subscriber__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18geminga/v1/workers.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\x1a\x19geminga/v1/messages.proto\x1a\x1ageminga/v1/publisher.proto\x1a\x1bgeminga/v1/subscriber.proto\"\x80\x01\n\tWorkFrame\x12$\n\x04open\x18\x01 \x01(\x0b\x32\x14.geminga.v1.OpenWorkH\x00\x12 \n\x04\x66low\x18\x02 \x01(\x0b\x32\x10.geminga.v1.FlowH\x00\x12\"\n\x05leave\x18\x03 \x01(\x0b\x32\x11.geminga.v1.LeaveH\x00\x42\x07\n\x05\x66rame\"\xbd\x03\n\x08OpenWork\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x15\n\rconsumer_name\x18\x03 \x01(\t\x12\x35\n\tcreate_at\x18\x04 \x01(\x0e\x32\x1d.geminga.v1.SubscriptionStartH\x00\x88\x01\x01\x12\x32\n\x08settings\x18\x05 \x01(\x0b\x32 .geminga.v1.SubscriptionSettings\x12(\n\x05queue\x18\x06 \x01(\x0b\x32\x19.geminga.v1.QueueSettings\x12\x11\n\ttemporary\x18\x07 \x01(\x08\x12\x14\n\x0c\x63reate_topic\x18\x08 \x01(\x08\x12\x10\n\x08instance\x18\t \x01(\x06\x12\x15\n\rstream_number\x18\n \x01(\x04\x12\"\n\x04held\x18\x0b \x03(\x0b\x32\x14.geminga.v1.HeldJobs\x12\x0e\n\x06serial\x18\x0c \x01(\x08\x12\x19\n\x11processing_ms_max\x18\r \x01(\x04\x12\x17\n\x0f\x64\x65\x63odes_batches\x18\x0e \x01(\x08\x12\x18\n\x10overdue_handlers\x18\x0f \x01(\rB\x0c\n\n_create_at\"T\n\x08HeldJobs\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x0e\n\x06handle\x18\x02 \x01(\x0c\x12\'\n\x06ranges\x18\x03 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\"\xf1\x01\n\x04\x46low\x12\x0c\n\x04\x66ree\x18\x01 \x01(\r\x12(\n\x07started\x18\x02 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\x12)\n\x08returned\x18\x03 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\x12\x10\n\x08\x63lock_ms\x18\x04 \x01(\x04\x12*\n\x07settles\x18\x05 \x03(\x0b\x32\x19.geminga.v1.SegmentSettle\x12\r\n\x05\x66lush\x18\x06 \x01(\x08\x12\r\n\x05\x62\x61tch\x18\x07 \x01(\x08\x12\x10\n\x08stopping\x18\x08 \x01(\x08\x12\x18\n\x10overdue_handlers\x18\t \x01(\r\"D\n\rSegmentSettle\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\"\n\x06settle\x18\x02 \x01(\x0b\x32\x12.geminga.v1.Settle\"\xb3\x02\n\tWorkReply\x12(\n\x06opened\x18\x01 \x01(\x0b\x32\x16.geminga.v1.WorkOpenedH\x00\x12 \n\x04jobs\x18\x02 \x01(\x0b\x32\x10.geminga.v1.JobsH\x00\x12.\n\x08outcomes\x18\x03 \x01(\x0b\x32\x1a.geminga.v1.SettleOutcomesH\x00\x12\'\n\x07revoked\x18\x04 \x01(\x0b\x32\x14.geminga.v1.HeldJobsH\x00\x12/\n\x08\x61ssigned\x18\x05 \x01(\x0b\x32\x1b.geminga.v1.SegmentAssignedH\x00\x12%\n\x07go_away\x18\x06 \x01(\x0b\x32\x12.geminga.v1.GoAwayH\x00\x12 \n\x04ping\x18\x07 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05reply\"{\n\nWorkOpened\x12\x32\n\x08settings\x18\x01 \x01(\x0b\x32 .geminga.v1.SubscriptionSettings\x12(\n\x05queue\x18\x02 \x01(\x0b\x32\x19.geminga.v1.QueueSettings\x12\x0f\n\x07warning\x18\x03 \x01(\t\"d\n\x04Jobs\x12 \n\x04runs\x18\x01 \x03(\x0b\x32\x12.geminga.v1.JobRun\x12\x0f\n\x07wait_ms\x18\x02 \x01(\r\x12\x12\n\nends_batch\x18\x03 \x01(\x08\x12\x15\n\rflows_applied\x18\x04 \x01(\x04\"\xa4\x01\n\x06JobRun\x12\x14\n\x0c\x66irst_number\x18\x01 \x01(\x04\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12&\n\x08\x64\x65livery\x18\x03 \x01(\x0b\x32\x14.geminga.v1.Delivery\x12%\n\x08messages\x18\x04 \x03(\x0b\x32\x13.geminga.v1.Message\x12\r\n\x05\x61\x66ter\x18\x05 \x03(\x04\x12\x15\n\rexpires_at_ms\x18\x06 \x03(\x04\"b\n\x0eSettleOutcomes\x12$\n\x07settled\x18\x01 \x03(\x0b\x32\x13.geminga.v1.Settled\x12*\n\x07refused\x18\x02 \x03(\x0b\x32\x19.geminga.v1.SettleRefused\"2\n\x0fSegmentAssigned\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x0e\n\x06\x61\x63tive\x18\x02 \x01(\x08\x32\x43\n\x07Workers\x12\x38\n\x04Work\x12\x15.geminga.v1.WorkFrame\x1a\x15.geminga.v1.WorkReply(\x01\x30\x01\x42\x02P\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18geminga/v1/workers.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\x1a\x19geminga/v1/messages.proto\x1a\x1ageminga/v1/publisher.proto\x1a\x1bgeminga/v1/subscriber.proto\"\x80\x01\n\tWorkFrame\x12$\n\x04open\x18\x01 \x01(\x0b\x32\x14.geminga.v1.OpenWorkH\x00\x12 \n\x04\x66low\x18\x02 \x01(\x0b\x32\x10.geminga.v1.FlowH\x00\x12\"\n\x05leave\x18\x03 \x01(\x0b\x32\x11.geminga.v1.LeaveH\x00\x42\x07\n\x05\x66rame\"\xd7\x03\n\x08OpenWork\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\x15\n\rconsumer_name\x18\x03 \x01(\t\x12\x35\n\tcreate_at\x18\x04 \x01(\x0e\x32\x1d.geminga.v1.SubscriptionStartH\x00\x88\x01\x01\x12\x32\n\x08settings\x18\x05 \x01(\x0b\x32 .geminga.v1.SubscriptionSettings\x12(\n\x05queue\x18\x06 \x01(\x0b\x32\x19.geminga.v1.QueueSettings\x12\x11\n\ttemporary\x18\x07 \x01(\x08\x12\x14\n\x0c\x63reate_topic\x18\x08 \x01(\x08\x12\x10\n\x08instance\x18\t \x01(\x06\x12\x15\n\rstream_number\x18\n \x01(\x04\x12\"\n\x04held\x18\x0b \x03(\x0b\x32\x14.geminga.v1.HeldJobs\x12\x0e\n\x06serial\x18\x0c \x01(\x08\x12\x19\n\x11processing_ms_max\x18\r \x01(\x04\x12\x17\n\x0f\x64\x65\x63odes_batches\x18\x0e \x01(\x08\x12\x18\n\x10overdue_handlers\x18\x0f \x01(\r\x12\x18\n\x10short_deliveries\x18\x10 \x01(\x08\x42\x0c\n\n_create_at\"T\n\x08HeldJobs\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x0e\n\x06handle\x18\x02 \x01(\x0c\x12\'\n\x06ranges\x18\x03 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\"\xf1\x01\n\x04\x46low\x12\x0c\n\x04\x66ree\x18\x01 \x01(\r\x12(\n\x07started\x18\x02 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\x12)\n\x08returned\x18\x03 \x03(\x0b\x32\x17.geminga.v1.OffsetRange\x12\x10\n\x08\x63lock_ms\x18\x04 \x01(\x04\x12*\n\x07settles\x18\x05 \x03(\x0b\x32\x19.geminga.v1.SegmentSettle\x12\r\n\x05\x66lush\x18\x06 \x01(\x08\x12\r\n\x05\x62\x61tch\x18\x07 \x01(\x08\x12\x10\n\x08stopping\x18\x08 \x01(\x08\x12\x18\n\x10overdue_handlers\x18\t \x01(\r\"D\n\rSegmentSettle\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\"\n\x06settle\x18\x02 \x01(\x0b\x32\x12.geminga.v1.Settle\"\xb3\x02\n\tWorkReply\x12(\n\x06opened\x18\x01 \x01(\x0b\x32\x16.geminga.v1.WorkOpenedH\x00\x12 \n\x04jobs\x18\x02 \x01(\x0b\x32\x10.geminga.v1.JobsH\x00\x12.\n\x08outcomes\x18\x03 \x01(\x0b\x32\x1a.geminga.v1.SettleOutcomesH\x00\x12\'\n\x07revoked\x18\x04 \x01(\x0b\x32\x14.geminga.v1.HeldJobsH\x00\x12/\n\x08\x61ssigned\x18\x05 \x01(\x0b\x32\x1b.geminga.v1.SegmentAssignedH\x00\x12%\n\x07go_away\x18\x06 \x01(\x0b\x32\x12.geminga.v1.GoAwayH\x00\x12 \n\x04ping\x18\x07 \x01(\x0b\x32\x10.geminga.v1.PingH\x00\x42\x07\n\x05reply\"{\n\nWorkOpened\x12\x32\n\x08settings\x18\x01 \x01(\x0b\x32 .geminga.v1.SubscriptionSettings\x12(\n\x05queue\x18\x02 \x01(\x0b\x32\x19.geminga.v1.QueueSettings\x12\x0f\n\x07warning\x18\x03 \x01(\t\"d\n\x04Jobs\x12 \n\x04runs\x18\x01 \x03(\x0b\x32\x12.geminga.v1.JobRun\x12\x0f\n\x07wait_ms\x18\x02 \x01(\r\x12\x12\n\nends_batch\x18\x03 \x01(\x08\x12\x15\n\rflows_applied\x18\x04 \x01(\x04\"\xa4\x01\n\x06JobRun\x12\x14\n\x0c\x66irst_number\x18\x01 \x01(\x04\x12\x0f\n\x07segment\x18\x02 \x01(\r\x12&\n\x08\x64\x65livery\x18\x03 \x01(\x0b\x32\x14.geminga.v1.Delivery\x12%\n\x08messages\x18\x04 \x03(\x0b\x32\x13.geminga.v1.Message\x12\r\n\x05\x61\x66ter\x18\x05 \x03(\x04\x12\x15\n\rexpires_at_ms\x18\x06 \x03(\x04\"b\n\x0eSettleOutcomes\x12$\n\x07settled\x18\x01 \x03(\x0b\x32\x13.geminga.v1.Settled\x12*\n\x07refused\x18\x02 \x03(\x0b\x32\x19.geminga.v1.SettleRefused\"2\n\x0fSegmentAssigned\x12\x0f\n\x07segment\x18\x01 \x01(\r\x12\x0e\n\x06\x61\x63tive\x18\x02 \x01(\x08\x32\x43\n\x07Workers\x12\x38\n\x04Work\x12\x15.geminga.v1.WorkFrame\x1a\x15.geminga.v1.WorkReply(\x01\x30\x01\x42\x02P\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,25 +39,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WORKFRAME']._serialized_start=150
   _globals['_WORKFRAME']._serialized_end=278
   _globals['_OPENWORK']._serialized_start=281
-  _globals['_OPENWORK']._serialized_end=726
-  _globals['_HELDJOBS']._serialized_start=728
-  _globals['_HELDJOBS']._serialized_end=812
-  _globals['_FLOW']._serialized_start=815
-  _globals['_FLOW']._serialized_end=1056
-  _globals['_SEGMENTSETTLE']._serialized_start=1058
-  _globals['_SEGMENTSETTLE']._serialized_end=1126
-  _globals['_WORKREPLY']._serialized_start=1129
-  _globals['_WORKREPLY']._serialized_end=1436
-  _globals['_WORKOPENED']._serialized_start=1438
-  _globals['_WORKOPENED']._serialized_end=1561
-  _globals['_JOBS']._serialized_start=1563
-  _globals['_JOBS']._serialized_end=1663
-  _globals['_JOBRUN']._serialized_start=1666
-  _globals['_JOBRUN']._serialized_end=1830
-  _globals['_SETTLEOUTCOMES']._serialized_start=1832
-  _globals['_SETTLEOUTCOMES']._serialized_end=1930
-  _globals['_SEGMENTASSIGNED']._serialized_start=1932
-  _globals['_SEGMENTASSIGNED']._serialized_end=1982
-  _globals['_WORKERS']._serialized_start=1984
-  _globals['_WORKERS']._serialized_end=2051
+  _globals['_OPENWORK']._serialized_end=752
+  _globals['_HELDJOBS']._serialized_start=754
+  _globals['_HELDJOBS']._serialized_end=838
+  _globals['_FLOW']._serialized_start=841
+  _globals['_FLOW']._serialized_end=1082
+  _globals['_SEGMENTSETTLE']._serialized_start=1084
+  _globals['_SEGMENTSETTLE']._serialized_end=1152
+  _globals['_WORKREPLY']._serialized_start=1155
+  _globals['_WORKREPLY']._serialized_end=1462
+  _globals['_WORKOPENED']._serialized_start=1464
+  _globals['_WORKOPENED']._serialized_end=1587
+  _globals['_JOBS']._serialized_start=1589
+  _globals['_JOBS']._serialized_end=1689
+  _globals['_JOBRUN']._serialized_start=1692
+  _globals['_JOBRUN']._serialized_end=1856
+  _globals['_SETTLEOUTCOMES']._serialized_start=1858
+  _globals['_SETTLEOUTCOMES']._serialized_end=1956
+  _globals['_SEGMENTASSIGNED']._serialized_start=1958
+  _globals['_SEGMENTASSIGNED']._serialized_end=2008
+  _globals['_WORKERS']._serialized_start=2010
+  _globals['_WORKERS']._serialized_end=2077
 # @@protoc_insertion_point(module_scope)

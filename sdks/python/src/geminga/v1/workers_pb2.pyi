@@ -21,7 +21,7 @@ class WorkFrame(_message.Message):
     def __init__(self, open: _Optional[_Union[OpenWork, _Mapping]] = ..., flow: _Optional[_Union[Flow, _Mapping]] = ..., leave: _Optional[_Union[_subscriber_pb2.Leave, _Mapping]] = ...) -> None: ...
 
 class OpenWork(_message.Message):
-    __slots__ = ("topic", "subscription", "consumer_name", "create_at", "settings", "queue", "temporary", "create_topic", "instance", "stream_number", "held", "serial", "processing_ms_max", "decodes_batches", "overdue_handlers")
+    __slots__ = ("topic", "subscription", "consumer_name", "create_at", "settings", "queue", "temporary", "create_topic", "instance", "stream_number", "held", "serial", "processing_ms_max", "decodes_batches", "overdue_handlers", "short_deliveries")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     CONSUMER_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class OpenWork(_message.Message):
     PROCESSING_MS_MAX_FIELD_NUMBER: _ClassVar[int]
     DECODES_BATCHES_FIELD_NUMBER: _ClassVar[int]
     OVERDUE_HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    SHORT_DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     subscription: str
     consumer_name: str
@@ -52,7 +53,8 @@ class OpenWork(_message.Message):
     processing_ms_max: int
     decodes_batches: bool
     overdue_handlers: int
-    def __init__(self, topic: _Optional[str] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., create_at: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., temporary: bool = ..., create_topic: bool = ..., instance: _Optional[int] = ..., stream_number: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldJobs, _Mapping]]] = ..., serial: bool = ..., processing_ms_max: _Optional[int] = ..., decodes_batches: bool = ..., overdue_handlers: _Optional[int] = ...) -> None: ...
+    short_deliveries: bool
+    def __init__(self, topic: _Optional[str] = ..., subscription: _Optional[str] = ..., consumer_name: _Optional[str] = ..., create_at: _Optional[_Union[_subscriber_pb2.SubscriptionStart, str]] = ..., settings: _Optional[_Union[_common_pb2.SubscriptionSettings, _Mapping]] = ..., queue: _Optional[_Union[_common_pb2.QueueSettings, _Mapping]] = ..., temporary: bool = ..., create_topic: bool = ..., instance: _Optional[int] = ..., stream_number: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldJobs, _Mapping]]] = ..., serial: bool = ..., processing_ms_max: _Optional[int] = ..., decodes_batches: bool = ..., overdue_handlers: _Optional[int] = ..., short_deliveries: bool = ...) -> None: ...
 
 class HeldJobs(_message.Message):
     __slots__ = ("segment", "handle", "ranges")
