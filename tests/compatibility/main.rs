@@ -161,6 +161,13 @@ async fn data_of_a_standalone_with_a_deny_entry_and_exact_seeks_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_the_publishers_of_delayed_messages_opens_whole() {
+    let (directory, flags) = (samples::PUBLISHER.unpacked(), [("auth-mode", "on".to_owned())]);
+    let server = Server::standalone_with(directory.path(), &flags).await.expect("it opens");
+    compare(&samples::PUBLISHER, &server);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -121,6 +121,8 @@ pub(crate) const FOREIGN: Sample = sample!("6286b71", "foreign");
 /// The forms of that level which [`FOREIGN`] lacks: a DENY entry, a namespace with one host name, isolation levels of share groups, a
 /// routing digest, exact seeks, a batch reset and a terminated segment.
 pub(crate) const EXACT: Sample = sample!("9387702", "exact");
+/// Delayed AMQP messages that name their publishers, of the same level, and a DENY entry that keeps one from its queue.
+pub(crate) const PUBLISHER: Sample = sample!("7533afc", "publisher");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
