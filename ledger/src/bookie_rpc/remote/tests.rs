@@ -260,7 +260,7 @@ async fn every_answer_comes_by_its_deadline_from_a_peer_that_takes_nothing() {
         assert_eq!(answer, AddAnswer::Unknown(Unknown::Timeout));
         assert_eq!(start.elapsed().as_millis().div_ceil(1_000), u128::from(n));
     }
-    assert_eq!(handle.reads.peer.bytes.load(Ordering::Relaxed), 0, "nothing is left");
+    assert_eq!(handle.reads[0].peer.bytes.load(Ordering::Relaxed), 0, "nothing is left");
 }
 
 #[tokio::test(start_paused = true)]
