@@ -71,8 +71,8 @@ async fn read_bookies(view: &View, listed: Listed) -> Result<(), ReadError> {
     let place = view.place_of(&Listed { offload: None, ..listed }).await?;
     let mut first = EntryId(0);
     while let Some(last) = place.last().filter(|last| first <= *last) {
-        let entries = view.entries(&place, EntryRange { first, last }, UPLOAD_READ_BYTES).await?;
-        first = entries.last().expect("a read gives at least one entry").id.next();
+        let entries = view.entry_run(&place, EntryRange { first, last }, UPLOAD_READ_BYTES).await?;
+        first = entries.last_id().expect("a read gives at least one entry").next();
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Uploads one closed ledger. Reads from bookies run one step ahead of the writes, and every object is read back before it is
 //! accepted (X1, X2). Runs in parallel with the segment's owner, with its own budget.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
-use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
+use geminga_ledger::{Entries, bookie_rpc::EntryRange, entry::Entry};
 use geminga_proto::ids::{EntryId, Offset, SegmentId};
 use tokio::sync::mpsc;
 
@@ -12,7 +12,7 @@ use crate::{
         format::{Encoder, Finished, ObjectId, crc32c},
         store::{ColdError, ColdStorage, ObjectWrite},
     },
-    entry_header::{self, HeaderError},
+    entry_header::{self, HeaderError, PlainHeader},
     error::{ReadError, TierError},
     list::{Listed, Object},
     read::{Place, View},
@@ -67,9 +67,9 @@ impl Upload {
         let mut writing = self.begin(0, next, self.listed.base_offset);
         let mut ahead = self.read(&place, next, last).await?;
         while !ahead.is_empty() {
-            let entries = std::mem::take(&mut ahead);
-            next = entries.last().map_or(next, |entry| entry.id.next());
-            done += entries.iter().map(|entry| entry.payload.len() as u64).sum::<u64>();
+            let entries = ahead;
+            next = entries.last_id().map_or(next, EntryId::next);
+            done += entries.payload_bytes() as u64;
             let (read, written) = tokio::join!(
                 self.read(&place, next, last),
                 self.write(writing, &entries, &mut objects)
@@ -89,12 +89,12 @@ impl Upload {
         place: &Place,
         next: EntryId,
         last: EntryId,
-    ) -> Result<Vec<Entry>, ReadError> {
+    ) -> Result<Entries, ReadError> {
         if next > last {
-            return Ok(Vec::new());
+            return Ok(Entries::from(Vec::new()));
         }
         let bytes = (self.budget_bytes / READ_PART).clamp(1, UPLOAD_READ_BYTES as u64) as usize;
-        self.view.entries(place, EntryRange { first: next, last }, bytes).await
+        self.view.entry_run(place, EntryRange { first: next, last }, bytes).await
     }
 
     fn begin(&self, part: usize, first: EntryId, next: Offset) -> Writing {
@@ -113,22 +113,14 @@ impl Upload {
     async fn write(
         &self,
         mut writing: Writing,
-        entries: &[Entry],
+        entries: &Entries,
         objects: &mut Vec<Object>,
     ) -> Result<Writing, UploadError> {
         let piece_bytes = self.cold.config().part_bytes.min(PIECE_BYTES);
-        for entry in entries {
-            let base = match entry_header::decode(&entry.payload) {
-                Ok((header, _)) => {
-                    let base = Offset(header.base_offset);
-                    writing.next = base.advance(header.count.into());
-                    base
-                }
-                // An entry that cannot be read on bookies cannot be read here either: it is kept as it is, between its neighbours.
-                Err(HeaderError::Damaged(_)) => writing.next,
-                Err(error) => return Err(UploadError::Entry(self.listed.id, error.to_string())),
-            };
-            writing.encoder.push(entry, base);
+        for entry in entries.each() {
+            let offsets = self.offsets_of(&entry)?.unwrap_or(writing.next..writing.next);
+            writing.next = offsets.end;
+            writing.encoder.push(&entry, offsets.start);
             writing.entries += 1;
             while let Some(piece) = writing.encoder.take(piece_bytes) {
                 writing.write.write(piece).await?;
@@ -140,6 +132,22 @@ impl Upload {
             }
         }
         Ok(writing)
+    }
+
+    /// None for an entry that cannot be read on bookies either: it is kept as it is, between its neighbours.
+    fn offsets_of(&self, entry: &Entry) -> Result<Option<Range<Offset>>, UploadError> {
+        let stored = entry.payload.to_bytes();
+        if let Some(header) = PlainHeader::of(&stored) {
+            return Ok(Some(header.base_offset..header.end));
+        }
+        match entry_header::decode(&stored.into()) {
+            Ok((header, _)) => {
+                let base = Offset(header.base_offset);
+                Ok(Some(base..base.advance(header.count.into())))
+            }
+            Err(HeaderError::Damaged(_)) => Ok(None),
+            Err(error) => Err(UploadError::Entry(self.listed.id, error.to_string())),
+        }
     }
 
     /// Ends an object and reads it back (X2).

@@ -171,7 +171,7 @@ impl View {
     /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
     /// no good copy.
     #[boxed]
-    pub(super) async fn entry_run(
+    pub(crate) async fn entry_run(
         &self,
         place: &Place,
         range: EntryRange,
