@@ -12,7 +12,7 @@ use geminga_proto::ids::Offset;
 
 pub(crate) use self::{
     catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
-    run::{RunBatch, RunSlice, plain_format},
+    run::{RunBatch, RunSlice, encoded, plain_format},
     tail::{Tail, TailCache},
     throttle::Throttle,
 };

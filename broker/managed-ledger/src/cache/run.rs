@@ -8,10 +8,11 @@ use std::{
 
 use bytes::Bytes;
 use geminga_proto::{ids::Offset, v1::PayloadFormat};
+use prost::Message;
 
 use super::{OVERHEAD_BYTES, size};
 use crate::{
-    entry_header::{self, HeaderError, PlainHeader},
+    entry_header::{self, HeaderError, PREFIX_BYTES, PlainHeader},
     types::StoredBatch,
 };
 
@@ -61,6 +62,16 @@ impl RunBatch {
         }
     }
 
+    /// Its encoded header, and its payload. Those of a plain batch stay in their buffer.
+    pub(crate) fn encoded(&self) -> (Bytes, Bytes) {
+        match &self.form {
+            Form::Plain { entry, payload_at, .. } => {
+                (entry.slice(PREFIX_BYTES..*payload_at), entry.slice(*payload_at..))
+            }
+            Form::Decoded(batch) => encoded(batch),
+        }
+    }
+
     pub(crate) fn to_stored(&self) -> Result<StoredBatch, HeaderError> {
         match &self.form {
             Form::Plain { entry, .. } => {
@@ -77,6 +88,11 @@ impl RunBatch {
             Form::Decoded(batch) => Ok(*batch),
         }
     }
+}
+
+/// The encoded header of a batch, and its payload.
+pub(crate) fn encoded(batch: &StoredBatch) -> (Bytes, Bytes) {
+    (Bytes::from(batch.header.encode_to_vec()), batch.payload.clone())
 }
 
 /// The format of a batch, if it is plain.

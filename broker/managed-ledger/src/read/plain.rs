@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use geminga_proto::{ids::Offset, v1::PayloadFormat};
 
 use super::undecodable;
 use crate::{
-    cache::{Collected, RunBatch, plain_format},
+    cache::{Collected, RunBatch, encoded, plain_format},
     error::ReadError,
     types::StoredBatch,
 };
@@ -35,6 +36,13 @@ impl LogRead {
         };
         let payload_bytes = payloads(&read).map(|(_, payload)| payload.len()).sum();
         Ok(Self::Plain(PlainRun { read, format, offsets, payload_bytes }))
+    }
+
+    pub(crate) fn into_batches(self) -> Result<Vec<StoredBatch>, ReadError> {
+        match self {
+            Self::Plain(run) => run.into_batches(),
+            Self::Batches(batches) => Ok(batches),
+        }
     }
 }
 
@@ -78,6 +86,12 @@ impl PlainRun {
     /// The first offset and the payload of each batch.
     pub fn payloads(&self) -> impl Iterator<Item = (Offset, &[u8])> {
         payloads(&self.read)
+    }
+
+    /// The encoded header and the payload of each batch.
+    pub(crate) fn encoded(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let of_tail = self.read.tail.iter().map(|batch| encoded(batch));
+        self.read.of_runs().map(RunBatch::encoded).chain(of_tail)
     }
 
     /// Decodes the headers.

@@ -20,7 +20,7 @@ use crate::{
     entry_header::PREFIX_BYTES,
     error::{PublishError, ReadError},
     list,
-    read::Wanted,
+    read::{LogRead, PlainRun, Wanted},
     takeover::carries,
     types::{CompactedRead, StoredBatch},
 };
@@ -88,7 +88,13 @@ impl ManagedLedger {
             return Ok(reply);
         }
         self.follow();
-        let mut batches = self.exported(from, end, bytes_max.max(1)).await?;
+        let mut batches = match self.exported(from, end, bytes_max.max(1)).await? {
+            LogRead::Plain(run) if run.offsets().start == from => {
+                reply.entries = self.entries_of_run(&run, bytes_max);
+                return Ok(reply);
+            }
+            read => read.into_batches()?,
+        };
         if let Some(first) = batches.first_mut().filter(|first| first.base_offset < from) {
             if !first.is_stand_in() {
                 return self.diverged(reply, from, "is inside a batch of the source").await;
@@ -116,6 +122,22 @@ impl ManagedLedger {
         Ok(reply)
     }
 
+    /// The first entries of a run, about `bytes_max` with their headers. Only the last header is decoded.
+    fn entries_of_run(&self, run: &PlainRun, bytes_max: usize) -> Vec<Entry> {
+        let (mut entries, mut bytes) = (Vec::with_capacity(run.count()), 0_usize);
+        for (header, payload) in run.encoded() {
+            bytes += header.len() + payload.len();
+            entries.push(Entry { header, payload });
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        if let Some(Ok(last)) = entries.last().cloned().map(copied_batch) {
+            *self.shared.known_batch.lock() = last_batch_id(&last);
+        }
+        entries
+    }
+
     /// The batches that a copy would get from this offset on, [converted](Self::convert) to the native format, and the offset for
     /// the next read (SB9).
     ///
@@ -130,7 +152,7 @@ impl ManagedLedger {
         if let Some(cut) = list::cut_at(self.role(), from) {
             return Ok((Vec::new(), Offset(cut.next_offset)));
         }
-        let stored = self.exported(from, self.stable_offset(), bytes_max).await?;
+        let stored = self.exported(from, self.stable_offset(), bytes_max).await?.into_batches()?;
         let end = stored.last().map(StoredBatch::end);
         let (batches, is_all) =
             self.convert(stored, PayloadFormat::Native, from, bytes_max).await?;
@@ -162,7 +184,7 @@ impl ManagedLedger {
         if end <= self.shared.view.list().first_offset {
             return Ok(Bytes::new());
         }
-        match self.read_held(Offset(end.0 - 1), end, 1).await {
+        match self.read_held(Offset(end.0 - 1), end, 1).await.and_then(LogRead::into_batches) {
             Ok(batches) => Ok(batches.first().map(last_batch_id).unwrap_or_default()),
             Err(ReadError::Trimmed { .. } | ReadError::Lost { .. } | ReadError::Damaged(_)) => {
                 Ok(Bytes::new())
@@ -229,10 +251,10 @@ impl ManagedLedger {
         from: Offset,
         end: Offset,
         bytes_max: usize,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
-        match self.shared.view.read(from, end, bytes_max, usize::MAX).await {
+    ) -> Result<LogRead, ReadError> {
+        match self.shared.view.read_run(from, end, bytes_max, usize::MAX).await {
             Err(ReadError::Trimmed { .. }) => {
-                self.shared.view.read_stored(from, end, bytes_max).await
+                self.shared.view.read_stored(from, end, bytes_max).await.map(LogRead::Batches)
             }
             read => read,
         }
@@ -245,22 +267,28 @@ impl ManagedLedger {
         from: Offset,
         end: Offset,
         bytes_max: usize,
-    ) -> Result<Vec<StoredBatch>, ReadError> {
+    ) -> Result<LogRead, ReadError> {
         let view = &self.shared.view;
         if let Some(cut) = list::cut_at(self.role(), from) {
             let payload = cut.encode_to_vec().into();
-            return Ok(vec![StoredBatch { payload, ..StoredBatch::gap(from, 1) }]);
+            return Ok(LogRead::Batches(vec![StoredBatch {
+                payload,
+                ..StoredBatch::gap(from, 1)
+            }]));
         }
         let first = view.list().first_offset;
         if from < first {
-            return self.exported_view(from, view.before_cut(from, first), bytes_max).await;
+            let end = view.before_cut(from, first);
+            return self.exported_view(from, end, bytes_max).await.map(LogRead::Batches);
         }
         let mut batches = match self.read_held(from, end, bytes_max).await {
             Err(ReadError::Lost { next }) => {
                 let next = view.before_cut(from, next);
-                return Ok(CompactedRead { batches: Vec::new(), next }.with_gaps(from));
+                let gaps = CompactedRead { batches: Vec::new(), next }.with_gaps(from);
+                return Ok(LogRead::Batches(gaps));
             }
-            read => read?,
+            Ok(LogRead::Batches(batches)) => batches,
+            plain_or_failed => return plain_or_failed,
         };
         // The producer of an aborted batch continues after its sequences.
         let producers = Vec::from_iter(batches.iter().map(|batch| {
@@ -273,7 +301,7 @@ impl ManagedLedger {
                 (batch.header.producer, batch.header.checkpoint) = producer;
             }
         }
-        Ok(batches)
+        Ok(LogRead::Batches(batches))
     }
 
     /// For trimmed offsets: the batches of the compacted view, and gaps with the time of the next message.

@@ -1,9 +1,10 @@
 //! Segments on standby: copies at their own offsets, and gaps.
 
 use bytes::Bytes;
-use geminga_proto::ids::Offset;
+use geminga_proto::{ids::Offset, internal::v1::FollowPosition};
 use geminga_records::kafka::as_copy;
 use geminga_runtime::{budget::ByteBudget, random::Random};
+use prost::Message;
 
 use super::{
     compaction::compact,
@@ -132,5 +133,42 @@ async fn gaps_of_any_size_survive_a_takeover_an_offload_and_a_compaction() {
         assert_eq!(log.offset_at_time(21).await.expect("found").0, model[20].0);
         compact(&log).await;
         assert_eq!(messages(&log, true).await, model[40 - KEYS as usize..], "seed {seed}");
+    }
+}
+
+/// Exports the whole log, and compares it with its batches. Returns the number of headers that lie right before their payloads.
+async fn headers_in_place(log: &ManagedLedger, bytes_max: usize) -> usize {
+    let (mut position, mut in_place) = (FollowPosition::default(), 0_usize);
+    while position.from < log.next_offset().0 {
+        let entries = log.export(&position, bytes_max).await.expect("readable").entries;
+        assert!(!entries.is_empty());
+        let mut bytes = 0_usize;
+        for entry in entries {
+            assert!(bytes < bytes_max, "only the last entry exceeds the limit");
+            bytes += entry.header.len() + entry.payload.len();
+            let read = log.read_as_stored(Offset(position.from), 1, 1).await.expect("readable");
+            let stored = &read[0];
+            assert_eq!(entry.header.to_vec(), stored.header.encode_to_vec());
+            assert_eq!(entry.payload, stored.payload);
+            in_place += usize::from(entry.header.as_ptr_range().end == entry.payload.as_ptr());
+            (position.from, position.last_batch) = (stored.end().0, crate::last_batch_id(stored));
+        }
+    }
+    in_place
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_plain_batches_is_exported_from_the_buffer_in_which_it_was_read() {
+    let world = World::new().await;
+    let first = world.node();
+    let log = first.load().await;
+    Producer::named(&log, "p", 1).await.store(&log, 100).await;
+    let _from_the_tail = headers_in_place(&log, 500).await;
+    first.kill();
+
+    let second = world.node();
+    let log = second.load().await;
+    for bytes_max in [1, 500, 1 << 20] {
+        assert_eq!(headers_in_place(&log, bytes_max).await, 100, "{bytes_max}");
     }
 }
