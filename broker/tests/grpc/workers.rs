@@ -1,6 +1,9 @@
 //! `Workers.Work`, frame by frame: one stream for the segments of all brokers.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use geminga_proto::{
     admin::v1::SplitSegmentRequest,
@@ -18,7 +21,7 @@ use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
 };
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{StreamMap, wrappers::ReceiverStream};
 use tonic::{Status, Streaming};
 
 use crate::{
@@ -220,6 +223,45 @@ async fn a_delayed_job_costs_at_most_150_bytes_with_short_deliveries() {
         }
     }
     assert!(bytes as u64 <= 150 * got, "{bytes} bytes for {got} jobs");
+}
+
+#[tokio::test]
+async fn a_compressed_job_costs_at_most_200_bytes_among_forty_key_shared_workers() {
+    for short_deliveries in [false, true] {
+        let cluster = Cluster::start().await;
+        let (client, batches) = (cluster.client().await, sizes::compressed_orders());
+        let jobs: u32 = batches.iter().map(|batch| batch.count).sum();
+        let flow = || WorkFrame { frame: Some(Frame::Flow(free(jobs))) };
+        let (mut streams, mut senders) = (StreamMap::new(), Vec::new());
+        for number in 0..40_usize {
+            let by_key = open_as(SubscriptionType::KeyShared, number as u64 + 1);
+            let open = OpenWork { decodes_batches: true, short_deliveries, ..by_key };
+            let worker = Worker::open(&client, open).await.expect("opened");
+            streams.insert(number, worker.replies);
+            senders.push(worker.frames);
+            // A silent worker would be lost.
+            for sender in &senders {
+                sender.send(flow()).await.expect("open");
+            }
+        }
+        for batch in batches {
+            sizes::publish(&client, TOPIC, batch).await;
+        }
+        let (mut got, mut bytes, by) = (BTreeSet::<u64>::new(), 0_usize, Instant::now() + TIMEOUT);
+        while got.len() < jobs as usize {
+            let next = timeout_at(by, tokio_stream::StreamExt::next(&mut streams)).await;
+            let (number, reply) = next.expect("in time").expect("open");
+            let reply = reply.expect("no refusal");
+            bytes += sizes::PREFIX_BYTES + prost::Message::encoded_len(&reply);
+            senders[number].send(flow()).await.expect("open");
+            let Some(Reply::Jobs(sent)) = reply.reply else { continue };
+            for delivery in sent.runs.into_iter().filter_map(|run| run.delivery) {
+                got.extend(delivery.deliver.iter().flat_map(|range| range.first..=range.last));
+            }
+        }
+        let each = bytes / got.len();
+        assert!(each <= 200, "{each} bytes; short deliveries: {short_deliveries}");
+    }
 }
 
 #[tokio::test]

@@ -63,6 +63,18 @@ fn order(offset: u64) -> Record {
     Record { key, value: Some(value.into()), ..Record::default() }
 }
 
+/// Eight compressed batches, in which each message has a key of its own.
+pub(crate) fn compressed_orders() -> Vec<Batch> {
+    // As many as fill a batch of the SDKs.
+    const MESSAGES: u64 = 580;
+    let compressed = |number: u64| {
+        let plain = batch_of(number * MESSAGES..(number + 1) * MESSAGES, order);
+        let payload = records::compress(Codec::Zstd, &plain.payload).expect("smaller");
+        Batch { codec: Codec::Zstd.into(), payload, ..plain }
+    };
+    (0..8).map(compressed).collect()
+}
+
 /// Checks that a delivery has these records, and the delivery times of this batch.
 fn check(delivery: &Delivery, record: fn(u64) -> Record, times: &[u64]) {
     let (size, count) = (delivery.uncompressed_size, delivery.record_count());
@@ -127,17 +139,10 @@ async fn a_delayed_message_does_not_carry_its_batch() {
 
 #[tokio::test]
 async fn forty_key_shared_consumers_do_not_each_get_a_compressed_batch() {
-    // As many as fill a batch of the SDKs.
-    const MESSAGES: u64 = 580;
-    let compressed = |number: u64| {
-        let plain = batch_of(number * MESSAGES..(number + 1) * MESSAGES, order);
-        let payload = records::compress(Codec::Zstd, &plain.payload).expect("smaller");
-        Batch { codec: Codec::Zstd.into(), payload, ..plain }
-    };
     for short_deliveries in [false, true] {
         let by_key = settings(SubscriptionType::KeyShared);
         let open = OpenConsume { short_deliveries, ..open("", &by_key) };
-        let bytes = bytes_each(open, 40, || (0..8).map(compressed).collect(), order).await;
+        let bytes = bytes_each(open, 40, compressed_orders, order).await;
         assert!(bytes <= 150, "{bytes} bytes; short deliveries: {short_deliveries}");
     }
 }
