@@ -51,7 +51,6 @@ use geminga_core::{
 };
 use geminga_groups::ConsumerGroups;
 use geminga_publish::Publishing;
-use geminga_runtime::disk::Buffers;
 use geminga_subscriptions::Subscriptions;
 use geminga_transactions::Transactions;
 
@@ -82,8 +81,7 @@ pub struct Kafka {
     groups: groups::Groups,
     share_groups: share::ShareGroups,
     quota_rates: quotas::Rates,
-    /// For the records of Fetch responses, which count as deliveries.
-    fetch_buffers: Buffers,
+    fetch_buffers: fetch::FetchBuffers,
 }
 
 impl Kafka {
@@ -96,7 +94,7 @@ impl Kafka {
             groups: groups::Groups::new(core.group_memory()),
             share_groups: share::ShareGroups::default(),
             quota_rates: quotas::Rates::default(),
-            fetch_buffers: Buffers::new(core.config().limits.parts.deliveries_bytes as usize),
+            fetch_buffers: fetch::FetchBuffers::new(&core.config().limits.parts),
             core,
             services,
         })

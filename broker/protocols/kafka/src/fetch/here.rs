@@ -176,7 +176,7 @@ impl Fetch<'_> {
         let has_markers =
             self.header.version >= HIDES_MARKERS_SINCE || !self.header.client_id.contains(KAFKA_GO);
         // A follower gets the places of the batches, and not their bytes.
-        let buffers = (!self.omits).then_some(&self.client.kafka.fetch_buffers);
+        let buffers = self.client.kafka.fetch_buffers.pool().filter(|_| !self.omits);
         let format = KafkaFormat { metrics: &self.client.kafka.metrics, has_markers, buffers };
         let has_more = |part: &LocalPart<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()

@@ -8,6 +8,7 @@
 //! ```
 //! Only waits and offsets outlast a Fetch. A partition that is due is authorized, routed and checked like a new one.
 
+mod buffers;
 mod format;
 mod here;
 mod partitions;
@@ -31,7 +32,7 @@ use geminga_publish::OmittedRun;
 use geminga_runtime::{boxed, budget::Permit};
 use tokio::time::{Instant, sleep_until};
 
-pub(crate) use self::session::Slot;
+pub(crate) use self::{buffers::FetchBuffers, session::Slot};
 use self::{
     here::LocalPart,
     partitions::Key,
