@@ -358,6 +358,18 @@ mod tests {
         assert!(matches!(load.has_changed(), Ok(true)));
     }
 
+    #[test]
+    fn the_search_for_idle_segments_shares_the_table_with_requests() {
+        let (registry, (found, answers)) = (Registry::default(), std::sync::mpsc::sync_channel(1));
+        std::thread::scope(|threads| {
+            let request = registry.slots.read();
+            threads.spawn(|| found.send(registry.unheld(ID).is_none()).expect("awaited"));
+            let answer = answers.recv_timeout(Duration::from_secs(20));
+            drop(request);
+            assert_eq!(answer, Ok(true));
+        });
+    }
+
     #[tokio::test]
     async fn a_removal_names_its_topic_so_that_no_other_is_scanned() {
         let registry = Registry::default();

@@ -28,15 +28,13 @@ const CHARGE_EVERY: Duration = Duration::from_secs(2);
 pub(super) async fn run(maintenance: Arc<Maintenance>) {
     let (context, metrics) = (&*maintenance.core, &maintenance.metrics);
     let (memory, unused_for) = (context.ownership.memory(), context.config.unload_after);
-    let mut doublings: u32 = 0;
+    let mut pauses = Pauses::default();
     loop {
         let is_full = timeout(unused_for / 4, memory.high()).await.is_ok();
         let is_unused = |one: &Candidate| !one.is_active && one.used_at.elapsed() >= unused_for;
         let (unused, mut idle): (Vec<_>, Vec<_>) =
             candidates(context).await.into_iter().partition(is_unused);
-        // A segment that is idle, but not yet for long enough, gives the next pass something to free.
-        let is_fruitless = is_full && unused.is_empty() && idle.is_empty();
-        doublings = if is_fruitless { DOUBLINGS_MAX.min(doublings + 1) } else { 0 };
+        pauses.note_pass(is_full, unused.len() + idle.len());
         let unload_unused = |one: Candidate| async move {
             unload(context, one.id, one.used_at).await;
         };
@@ -53,7 +51,25 @@ pub(super) async fn run(maintenance: Arc<Maintenance>) {
         };
         let order = eviction_order(idle, &memory.by_tenant(), memory.kept_bytes());
         stream::iter(order).for_each_concurrent(UNLOADS_AT_ONCE, evict).await;
-        sleep(pause_after_pass(context.ownership.segment_count()) * (1_u32 << doublings)).await;
+        sleep(pauses.next(context.ownership.segment_count())).await;
+    }
+}
+
+/// The pauses between passes while the memory is full. Pure.
+#[derive(Default)]
+struct Pauses {
+    doublings: u32,
+}
+
+impl Pauses {
+    /// An unheld segment ends the long pauses even if it is too young to unload, since a later pass can free it.
+    fn note_pass(&mut self, is_full: bool, unheld: usize) {
+        let is_fruitless = is_full && unheld == 0;
+        self.doublings = if is_fruitless { DOUBLINGS_MAX.min(self.doublings + 1) } else { 0 };
+    }
+
+    fn next(&self, segments: usize) -> Duration {
+        pause_after_pass(segments) * (1_u32 << self.doublings)
     }
 }
 
@@ -92,4 +108,28 @@ async fn candidates(context: &BrokerContext) -> Vec<Candidate> {
     }
     ownership.memory().note_unheld(&unheld);
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passes_in_a_minute(pauses: &mut Pauses, unheld: usize) -> u32 {
+        let (mut passed, mut passes) = (Duration::ZERO, 0_u32);
+        while passed < Duration::from_secs(60) {
+            pauses.note_pass(true, unheld);
+            (passed, passes) = (passed + pauses.next(1_000), passes + 1);
+        }
+        passes
+    }
+
+    #[test]
+    fn passes_are_rare_while_clients_hold_every_segment_and_frequent_again_after_that() {
+        let mut pauses = Pauses::default();
+        assert_eq!(passes_in_a_minute(&mut pauses, 0), 39);
+        assert_eq!(passes_in_a_minute(&mut pauses, 1), 300);
+        pauses.note_pass(true, 0);
+        pauses.note_pass(false, 0);
+        assert_eq!(pauses.next(1_000), pause_after_pass(1_000), "the memory is no longer full");
+    }
 }
