@@ -33,7 +33,10 @@ pub const MAINTENANCE_THREADS: usize = 3;
 /// The threads that read entries from each disk: one for each core, within bounds. Each has one call at the device.
 #[must_use]
 pub fn read_threads() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    read_threads_for(std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+pub(crate) fn read_threads_for(cores: usize) -> usize {
     cores.clamp(READ_THREADS, READ_THREADS_MAX)
 }
 

@@ -17,7 +17,7 @@ use geminga_runtime::{
 use tokio::time::{Instant, sleep};
 
 use super::harness::*;
-use crate::{Bookie, BookieConfig, MAINTENANCE_THREADS, READ_THREADS};
+use crate::{Bookie, BookieConfig, MAINTENANCE_THREADS, READ_THREADS, bookie::read_threads_for};
 
 const MIB: u64 = 1 << 20;
 
@@ -210,4 +210,34 @@ async fn compare_p99(arrivals: &[Duration]) {
     println!("p99 {alone:?}; {unsorted:?}, {sorting:?} and {sorted:?} at {rate:.0} bytes a second");
     assert!(unsorted.max(sorting).max(sorted) <= 2 * alone);
     assert!(3.0 * rate >= DeviceLimits::SLOWED_CLOUD_VOLUME.bytes_per_second as f64);
+}
+
+/// The virtual time in which 64 ledgers are read at once, from a device that only its latency limits.
+async fn time_to_read(cores: usize) -> Duration {
+    let (mut world, _slow_disk) = world(32 * MIB);
+    let limits = DeviceLimits {
+        operations_per_second: 1_000_000,
+        bytes_per_second: 1 << 40,
+        latency: Duration::from_millis(100),
+    };
+    world.seen_disk = Some(Arc::new(ThrottledDisk::new(Arc::new(world.disk.clone()), limits)));
+    world.config.maintenance_interval = Duration::from_secs(1 << 30);
+    world.config.start_timeout = Duration::from_secs(300);
+    world.read_io = Io::lockstep(read_threads_for(cores));
+    let bookie = world.started().await;
+    publish(&bookie, 1..65, 0, 100_000).await;
+    bookie.checkpoint().await.expect("capacity");
+    sleep(Duration::from_secs(20)).await; // until reads no longer yield to the journal
+    let read_all = || join_all((1..65_u64).map(|ledger: u64| drain(&bookie, ledger, 1)));
+    read_all().await; // finds the rows
+    let begun = Instant::now();
+    assert_eq!(read_all().await, [100_000_u64; 64]);
+    begun.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn thirty_two_cores_read_a_fast_disk_at_least_four_times_as_fast_as_four() {
+    let (few, many) = (time_to_read(4).await, time_to_read(32).await);
+    println!("4 cores: {few:?}, 32 cores: {many:?}");
+    assert!(many >= Duration::from_millis(100) && few >= 4 * many);
 }
