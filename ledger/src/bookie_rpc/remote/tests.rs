@@ -414,9 +414,14 @@ async fn the_adds_of_tasks_that_are_ready_together_share_frames_both_ways() {
 #[tokio::test]
 async fn reads_are_spread_over_connections_by_ledger_unless_they_fence() {
     let server = Server::start(Arc::new(MemoryBookie::new(ME)), "127.0.0.1:0").await;
-    let bookies = client_of(&server.address);
+    let addresses = Addresses::default();
+    addresses.known.lock().insert(ME, server.address.clone());
+    let config = RemoteConfig { add_connections: ADD_CONNECTIONS_MAX, ..RemoteConfig::new("c1") };
+    let (random, tasks) = (Random::from_seed(1), Tasks::new("client"));
+    let bookies =
+        RemoteBookies::new(config, Arc::new(addresses), random, tasks, RpcMetrics::default());
     let remote = bookies.bookie(ME);
-    for (fence, connections) in [(true, 1), (false, 2)] {
+    for (fence, connections) in [(true, 1), (false, 16)] {
         for ledger in 0..30_u64 {
             let request = ReadRequest {
                 to: ME,
