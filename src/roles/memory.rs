@@ -341,6 +341,13 @@ mod tests {
     }
 
     #[test]
+    fn the_tail_of_a_single_segment_grows_with_the_limit() {
+        let limits = [ROLE_DEFAULT, 16 << 30].map(Memory);
+        let mib = limits.map(|memory| memory.managed_ledgers().segment_cache_bytes / MIB);
+        assert_eq!(mib, [256, 2048]);
+    }
+
+    #[test]
     fn the_budgets_of_every_role_leave_a_sixteenth_of_any_limit_for_the_rest() {
         for limit in [LIMIT_MIN, 200 * MIB, STANDALONE_DEFAULT, ROLE_DEFAULT, 64 << 30] {
             for budgets in budgets([Memory(limit); 3]) {
