@@ -1,10 +1,11 @@
 //! The calls and entries that requests for many partitions cost. The two topics have their partitions on two brokers.
 
 use geminga_metadata::{MetadataStore, Op, Txn, keys};
+use geminga_proto::v1::{ExplainRequest, OpenConsume, consume_reply::Reply};
 
 use super::{front::front, transactions::Transactional, *};
 use crate::{
-    harness::{Cluster, Pair, Settings, eventually},
+    harness::{Client, Cluster, Pair, Settings, eventually, open_consume},
     newer::set_level,
 };
 
@@ -144,6 +145,47 @@ async fn commits_that_move_back_go_through_a_dispatcher_and_later_ones_are_direc
     })
     .await;
     assert_eq!(fetch_all(&mut wire).await, offsets_from(4));
+}
+
+#[tokio::test]
+async fn a_native_consumer_begins_after_a_commit_that_was_on_its_way_when_the_dispatcher_started() {
+    const TOPIC: &str = "public/default/t";
+    let (pair, mut wire) = start().await;
+    let (segment, owner) = (pair.segment_of_other(TOPIC).await, Client::of(&pair.other).await);
+    let values = vec!["a"; segment as usize + 3];
+    assert_eq!(wire.produce("t", segment as i32, plain(&values)).await.0, Code::NONE);
+    eventually("no dispatcher runs, so a commit is one call", async || {
+        let before = pair.cluster.metric(CALLS);
+        commit_all(&mut Wire::to(pair.cluster.broker()).await, 1).await;
+        pair.cluster.metric(CALLS) == before + 1
+    })
+    .await;
+
+    // One offset changes. The unchanged ones need no bookie, and show that their call has reached the segments.
+    let unchanged = || pair.cluster.managed_metrics.unchanged_commits.get();
+    let (mut request, before) = (committing(1), unchanged());
+    request.topics[0].partitions[segment as usize].committed_offset += 1;
+    pair.cluster.cut_bookies_off(true);
+    wire.send(&request).await;
+    eventually("the commit is on its way", async || unchanged() >= before + 99).await;
+    let explain =
+        ExplainRequest { topic: TOPIC.into(), subscription: "g".into(), segment: Some(segment) };
+    owner.subscriber().explain(explain).await.expect("a dispatcher starts");
+    pair.cluster.cut_bookies_off(false);
+    let answer = wire.receive::<OffsetCommitRequest>().await.expect("it is answered");
+    assert_eq!(codes(answer.topics), [Code::NONE; 100]);
+
+    let open = OpenConsume { segment, ..open_consume(TOPIC, "g") };
+    let mut consumer = owner.open_consumer(open).await.expect("opened");
+    consumer.credit(100, 1 << 20).await;
+    let delivery = loop {
+        match consumer.reply().await.expect("no refusal") {
+            Some(Reply::Assigned(_)) => {}
+            Some(Reply::Delivery(delivery)) => break delivery,
+            other => panic!("not a delivery: {other:?}"),
+        }
+    };
+    assert_eq!(delivery.deliver[0].first, u64::from(segment) + 2);
 }
 
 #[tokio::test]
