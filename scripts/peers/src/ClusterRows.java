@@ -133,6 +133,22 @@ final class ClusterRows {
         return ratios;
     }
 
+    /** Kafka reads from its page cache. Geminga's brokers have nothing of the partition in their caches when the first round begins. */
+    List<Report.Ratio> catchUp() throws Exception {
+        start();
+        for (Cluster cluster : List.of(ours, kafka)) {
+            Load.measure(cluster, "fill", "catch-up", "--partitions 1 --batch 512 --steps " + 2 * options.largeMib());
+        }
+        long messages = Options.messagesIn(options.largeMib());
+        Work read = (cluster, _) -> {
+            Load.Cost cost = Load.measure(cluster, "drain", "catch-up", "--partitions 1 --fetch-mib 8 --steps " + messages);
+            return Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.CPU, cost.cpuMicros() / messages);
+        };
+        for (long begun = System.nanoTime(); Machine.secondsSince(begun) < options.warmup(); ) read.run(kafka, 0);
+        ours.awaitEmptyBrokerCaches();
+        return besideKafka("catch-up on one partition with three copies", List.of(Figure.RATE, Figure.CPU), 0, read);
+    }
+
     private Work fromDisk(int batch, int first, int partitions) {
         Set<Cluster> haveRead = new HashSet<>();
         return (cluster, lead) -> {

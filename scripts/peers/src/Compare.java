@@ -74,7 +74,7 @@ final class Compare {
 
     private List<Report.Ratio> measure(String row) throws Exception {
         if (!List.of("cpu", "publish").contains(row)) stopPulsar();
-        if (!List.of("keyed", "fanout", "highest", "half-rate", "commits", "backlog", "sparse", "throttled").contains(row)) clusters.stop();
+        if (!List.of("keyed", "fanout", "highest", "half-rate", "commits", "backlog", "sparse", "cluster-catch-up", "throttled").contains(row)) clusters.stop();
         return switch (row) {
             case "keyed" -> clusters.keyed();
             case "fanout" -> clusters.fanout();
@@ -82,6 +82,7 @@ final class Compare {
             case "half-rate" -> clusters.rates().halfRate();
             case "commits" -> clusters.commits();
             case "backlog" -> clusters.backlog();
+            case "cluster-catch-up" -> clusters.catchUp();
             case "sparse" -> clusters.sparse();
             case "throttled" -> clusters.throttled();
             case "cluster-pulsar" -> clusters.besidePulsar();

@@ -14,9 +14,9 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
     /** Those beside Kafka come first, because they share two clusters. The last of them leaves many partitions behind. */
     static final List<String> CLUSTER_ROWS =
         List.of("keyed", "fanout", "commits", "backlog", "sparse", "cluster-pulsar", "large-batches", "small-syncs", "instructions");
-    private static final List<String> SPEED_ROWS = List.of("highest", "half-rate", "commits", "backlog", "catch-up", "delayed");
+    private static final List<String> SPEED_ROWS = List.of("highest", "half-rate", "commits", "backlog", "cluster-catch-up", "delayed");
     /** The rows of the table of ratios, in its order. */
-    static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(), Stream.of("highest", "half-rate", "throttled",
+    static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(), Stream.of("highest", "half-rate", "cluster-catch-up", "throttled",
         "catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu", "transactions", "delayed")).toList();
     private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq", "remoting");
     static final String USAGE = """
@@ -24,7 +24,7 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
           EXECUTABLE          a release build of geminga
           ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu, transactions: the default;
                               keyed, fanout, commits, backlog, sparse, cluster-pulsar, large-batches, small-syncs, instructions, or cluster
-                              for these nine; highest, half-rate, delayed, or speed for these three with commits, backlog and catch-up;
+                              for these nine; highest, half-rate, cluster-catch-up, delayed, or speed for these four with commits and backlog;
                               throttled; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, remoting,
                               which are not in the table of ratios
           --against EARLIER   compare with this executable instead of peers; exit with 1 if something is worse by more than a tenth.
@@ -46,7 +46,7 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
           --keyed-rate 5000   messages a second in the rows keyed and cluster-pulsar; the first rate of a search
           --sparse-partitions 999  partitions in the row sparse
           --partition-kib 1024  the size of a partition in the row backlog
-          --large-mib 512     the size of the topic in the row large-batches, of the backlog in half-rate, and a third of a run in throttled
+          --large-mib 512     the topic in the rows large-batches and cluster-catch-up, the backlog in half-rate, and a third of a run in throttled
           --rest 60           seconds between writing and reading in the rows backlog, large-batches and half-rate
           --delayed-rate 100000  messages a second in the row delayed
           --disk-mb 125       MB a second of each disk in the row throttled

@@ -112,7 +112,7 @@ final class Tests {
         expect(List.of(11, 3), List.of(parse(against).rows().size(), parse(against).rounds()));
         expect(List.of("volume", "waiting"), parse("waiting " + against + " volume waiting").rows());
         expect(2, parse("--rounds 2 " + against).rounds());
-        expect(List.of("highest", "half-rate", "commits", "backlog", "catch-up", "delayed"), parse("speed").rows());
+        expect(List.of("highest", "half-rate", "commits", "backlog", "cluster-catch-up", "delayed"), parse("speed").rows());
         expect(List.of(Optional.empty(), 5), List.of(parse("keyed").against(), parse("keyed").rounds()));
         for (String wrong : List.of("volume", "pulsar " + against, "--against", "--against /", "--rounds 0", "nothing")) expectRefusal(() -> parse(wrong));
     }
