@@ -27,6 +27,7 @@ mod readme;
 mod requests;
 mod schemas;
 mod size;
+mod small_batches;
 mod stuck;
 mod survival;
 mod topics;
