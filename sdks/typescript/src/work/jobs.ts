@@ -57,6 +57,8 @@ export class JobTable {
   /** Failed jobs whose followers may be on their way, each with the count of `Flow` frames that reported it. */
   readonly #failed = new Map<number, number>();
   #unreported: number[] = [];
+  /** The stream's previous delivery, whose handle and producer the server does not send again. */
+  #previous: Delivery | undefined;
   #base = 0;
   #last = 0;
 
@@ -76,6 +78,7 @@ export class JobTable {
     this.endsBatch = endsBatch;
     for (const { firstNumber, segment, delivery, messages, after, expiresAtMs } of runs) {
       if (!delivery) continue;
+      this.#restore(delivery);
       const [holder, offsets, first] = [holderOf(segment, delivery.handle), offsetsOf(delivery.deliver), Number(firstNumber)];
       messages.forEach((message, index) => {
         const [number, offset] = [this.#base + first + index, offsets.next().value ?? 0];
@@ -212,6 +215,14 @@ export class JobTable {
       claim.offsets.push(offset);
     }
     return [...claims.values()].map(({ offsets, ...claim }) => ({ ...claim, ranges: rangesOf(offsets) }));
+  }
+
+  /** The first delivery of a stream leaves nothing out. */
+  #restore(delivery: Delivery): void {
+    const previous = this.#previous ?? delivery;
+    if (delivery.sameHandle) delivery.handle = previous.handle;
+    if (delivery.sameProducer) delivery.producerName = previous.producerName;
+    this.#previous = delivery;
   }
 
   #add(job: Job, after: number): void {

@@ -110,6 +110,7 @@ export function openFrame(topic: string, subscription: string, options: Consumer
     consumerName: name ?? `consumer-${randomBytes(8).toString("hex")}`,
     instance: newInstance(),
     processingMsMax: millis(timeName, options[timeName] ?? 300_000),
+    shortDeliveries: true,
     ...creation(options),
   });
 }

@@ -15,6 +15,9 @@ const POLL_MS = 5000;
 /** Handlers that never wait for I/O yield to the event loop after this time. */
 const TURN_MS = 5;
 const TICK_MS = 50;
+const HEARTBEAT_MS = 1000;
+/** Heartbeats are due at multiples of this, so that those of a process's workers share a write. */
+const HEARTBEAT_STEP_MS = 250;
 
 /** An idle handler, or a waiting `receive` call. */
 export interface Taker {
@@ -43,6 +46,7 @@ export class Session {
   #batchTimer: NodeJS.Timeout | undefined;
   #batchEndsAt = Infinity;
   #tick: NodeJS.Timeout | undefined;
+  #heartbeat: NodeJS.Timeout | undefined;
   #pollUntil = 0;
   /** Finite while a report is scheduled. */
   #yieldAt = Infinity;
@@ -69,11 +73,11 @@ export class Session {
   }
 
   open(): Promise<void> {
-    const heartbeat = setInterval(() => this.reportSoon(), 1000);
+    this.#scheduleHeartbeat(now());
     const sweeps = this.mode === "receive" ? undefined : setInterval(() => this.handlers.sweep(now()), SWEEP_MS);
     isolation.sessions.add(this);
     void this.stream.ended.promise.then((error) => {
-      clearInterval(heartbeat);
+      clearTimeout(this.#heartbeat);
       clearInterval(sweeps);
       isolation.sessions.delete(this);
       this.stop(error);
@@ -171,6 +175,15 @@ export class Session {
 
   get #hasNews(): boolean {
     return this.jobs.returned.length + this.settles.unsent > 0;
+  }
+
+  #scheduleHeartbeat(lastAt: number): void {
+    const dueAt = lastAt - (lastAt % HEARTBEAT_STEP_MS) + HEARTBEAT_MS;
+    this.#heartbeat = setTimeout(() => {
+      this.reportSoon();
+      // A timer can fire a little early.
+      this.#scheduleHeartbeat(Math.max(dueAt, now()));
+    }, dueAt - now());
   }
 
   /** Takes one step for the first taker. False: it has to wait. */

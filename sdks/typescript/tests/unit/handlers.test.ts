@@ -168,3 +168,19 @@ test("a receive that waits for its own settles is warned of once", async () => {
   equal(await warnings(true, true), 0);
   equal(await warnings(true, false, { waitMs: 0 }), 0);
 });
+
+test("the heartbeats of workers are due together and within a second", (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout", "Date"] });
+  t.mock.method(performance, "now", () => Date.now());
+  const beats = (openedAt: number): number[] => {
+    const [session, times] = [new Session({} as Transport, OpenWork.create(), "receive"), [] as number[]];
+    t.mock.method(session.stream, "open", async () => {});
+    t.mock.method(session, "reportSoon", () => times.push(Date.now()));
+    t.mock.timers.setTime(openedAt);
+    void session.open();
+    while (times.length < 2) t.mock.timers.tick(1);
+    session.stream.ended.resolve(undefined);
+    return times.slice();
+  };
+  deepEqual([10_000, 20_249, 30_250].flatMap(beats), [11_000, 12_000, 21_000, 22_000, 31_250, 32_250]);
+});

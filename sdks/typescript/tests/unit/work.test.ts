@@ -2,6 +2,7 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { Flow, Jobs, SettleOutcomes } from "../../src/gen/geminga/v1/workers.js";
 import { type Job, JobTable, offsetsOf, rangesOf } from "../../src/work/jobs.js";
+import { openFrame } from "../../src/work/options.js";
 import { ACCEPT, GIVE_BACK, Settles, shortened, type Verb } from "../../src/work/settles.js";
 import { randomBelow } from "./random.js";
 
@@ -78,6 +79,20 @@ test("a follower starts only after an accept, and each job is reported once", ()
     }
     deepEqual([reported.length, new Set(reported).size], [30, 30], `seed ${seed}`);
   }
+});
+
+test("a worker asks for short deliveries, and takes their missing fields from the previous one of any segment", () => {
+  ok(openFrame("t", "s", {}).shortDeliveries);
+  const { jobs } = new Model(true);
+  const deliveries = [
+    { handle: Buffer.from("first"), producerName: "shop" },
+    { handle, sameProducer: true },
+    { sameHandle: true, sameProducer: true },
+  ];
+  for (const [segment, delivery] of deliveries.entries())
+    jobs.add(Jobs.create({ runs: [{ firstNumber: BigInt(segment + 1), segment, delivery, messages: [{}] }] }), 0);
+  const { delivery, holder } = jobs.held.get(3) as Job;
+  deepEqual([delivery.handle, delivery.producerName, holder], [handle, "shop", `2/${handle.toString("hex")}`]);
 });
 
 test("a blocked follower is passed over, and then starts before later jobs", () => {

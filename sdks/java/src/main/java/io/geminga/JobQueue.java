@@ -2,6 +2,7 @@ package io.geminga;
 
 import geminga.v1.JobRun;
 import geminga.v1.Jobs;
+import geminga.v1.SubscriberOuterClass.Delivery;
 import geminga.v1.SubscriberOuterClass.OffsetRange;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
@@ -33,13 +34,16 @@ final class JobQueue {
     /** By lane: the jobs that wait for a handler which goes on after its own job was settled or revoked. */
     private final Map<Object, List<Job>> blocked = new HashMap<>();
     private long flows;
+    /** The stream's previous delivery, whose handle and producer the server does not send again. */
+    private Delivery previous = Delivery.getDefaultInstance();
 
     JobQueue(long stream) {
         this.stream = stream;
     }
 
     void onJobs(Jobs frame, long now) {
-        for (JobRun run : frame.getRunsList()) {
+        for (JobRun sent : frame.getRunsList()) {
+            JobRun run = restore(sent);
             int index = 0;
             for (OffsetRange range : run.getDelivery().getDeliverList()) {
                 for (long offset = range.getFirst(); offset <= range.getLast(); offset++) add(new Job(stream, run, index++, offset, now + frame.getWaitMs()));
@@ -47,6 +51,14 @@ final class JobQueue {
         }
         endsBatch = frame.getEndsBatch();
         failed.values().removeIf(count -> count <= frame.getFlowsApplied());
+    }
+
+    private JobRun restore(JobRun sent) {
+        var delivery = sent.getDelivery().toBuilder();
+        if (delivery.getSameHandle()) delivery.setHandle(previous.getHandle());
+        if (delivery.getSameProducer()) delivery.setProducerName(previous.getProducerName());
+        previous = delivery.build();
+        return sent.toBuilder().setDelivery(previous).build();
     }
 
     private void add(Job job) {

@@ -55,7 +55,7 @@ public final class Subscription {
     private static final int CONCURRENCY_DEFAULT = 16;
 
     private final Client client;
-    private final OpenWork.Builder open = OpenWork.newBuilder().setProcessingMsMax(300_000);
+    private final OpenWork.Builder open = OpenWork.newBuilder().setProcessingMsMax(300_000).setShortDeliveries(true);
     private long stopTimeoutMs = 30_000;
     /** 0: the default. */
     private int concurrency;

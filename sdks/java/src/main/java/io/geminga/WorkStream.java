@@ -20,6 +20,7 @@ import java.util.concurrent.CompletableFuture;
 /** Carries out {@link HeldWork} on a {@code Work} stream, which it reopens until it has left or is refused for good. Threads wait on its monitor for jobs. */
 final class WorkStream implements Origin {
     private static final long TICK_MS = 100;
+    private static final long HEARTBEAT_STEP_MS = 250;
     private static final int SILENT_TICKS = 30;
     private static final long POLL_MS = 5_000;
     /** The broker may still keep the place of a crashed predecessor. */
@@ -340,7 +341,14 @@ final class WorkStream implements Origin {
             silentTicksMax = Math.min(2 * silentTicksMax, 8 * SILENT_TICKS);
             reconnectElsewhere("the server does not answer");
         }
-        if (work.tick(Tasks.now()) || Tasks.now() - writtenAt >= 1_000 - 2 * TICK_MS) write();
+        if (work.tick(Tasks.now())) write();
+        long heartbeatInMs = heartbeatAfter(writtenAt) - Tasks.now();
+        if (heartbeatInMs < TICK_MS) Tasks.after(heartbeatInMs, this::write);
+    }
+
+    /** Heartbeats are due at multiples of the step, so that those of a process's workers share a write. */
+    static long heartbeatAfter(long frameAt) {
+        return frameAt - frameAt % HEARTBEAT_STEP_MS + 3 * HEARTBEAT_STEP_MS;
     }
 
     private void reconnectElsewhere(String why) {

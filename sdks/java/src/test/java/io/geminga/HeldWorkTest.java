@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.protobuf.ByteString;
 import geminga.v1.Common.SubscriptionType;
 import geminga.v1.Flow;
 import geminga.v1.HeldJobs;
@@ -68,6 +69,22 @@ class HeldWorkTest {
         assertEquals(List.of(), take(1));
         work.settle(first, Verbs.ACCEPT_UNAWAITED, null);
         assertEquals(List.of(2L), numbers(take(1)));
+    }
+
+    @Test
+    void fieldsThatAreLeftOutComeFromThePreviousDeliveryOfAnySegment() {
+        var second = ByteString.copyFromUtf8("second");
+        arrive(JobRun.newBuilder().setDelivery(Delivery.newBuilder().setHandle(ByteString.copyFromUtf8("first")).setProducerName("shop")));
+        arrive(JobRun.newBuilder().setDelivery(Delivery.newBuilder().setHandle(second).setSameProducer(true)));
+        arrive(JobRun.newBuilder().setSegment(1).setDelivery(Delivery.newBuilder().setSameHandle(true).setSameProducer(true)));
+        Job last = take(3).getLast();
+        assertEquals(new Job.Source(1, second), last.source);
+        assertEquals("shop", last.delivery.getProducerName());
+    }
+
+    @Test
+    void theHeartbeatsOfWorkersAreDueTogetherAndWithinASecond() {
+        assertEquals(List.of(10_750L, 10_750L, 10_750L, 11_000L), Stream.of(10_000L, 10_100L, 10_249L, 10_250L).map(WorkStream::heartbeatAfter).toList());
     }
 
     @Test

@@ -237,6 +237,18 @@ class ServerTest extends WithServer {
     }
 
     @Test
+    void aMessageWhoseDeliveryLeavesOutItsHandleIsAccepted() throws Exception {
+        var consumer = queue.consumer();
+        var producer = client.producer(topic);
+        for (boolean isShort : List.of(false, true)) {
+            producer.send(Message.builder().key("k").build());
+            Received message = consumer.receive();
+            assertEquals(isShort, message.job.delivery.getSameHandle());
+            message.accept().get();
+        }
+    }
+
+    @Test
     void closingTheClientFlushesAlsoWithLittleMemory() throws Exception {
         var producer = client.producer(topic, new Producer.Options(Duration.ofMinutes(2), 2_000));
         var results = Stream.generate(() -> producer.sendAsync(Message.of("a"))).limit(50).toList();
