@@ -285,6 +285,15 @@ func TestAProcessThatWasFrozenAsksBeforeItGivesItsServerUp(t *testing.T) {
 	}
 }
 
+func TestTheHeartbeatsOfWorkersAreDueTogetherAndWithinASecond(t *testing.T) {
+	for saidMs, dueMs := range map[time.Duration]time.Duration{10_000: 10_750, 10_100: 10_750, 10_249: 10_750, 10_250: 11_000} {
+		h := newHeartbeat(workHeartbeat, 2, instant(saidMs*time.Millisecond))
+		if h.align(); h.pingAt() != instant(dueMs*time.Millisecond) {
+			t.Errorf("after a frame at %d ms, the next is due at %d ns", saidMs, h.pingAt())
+		}
+	}
+}
+
 func TestOnlyTheDefaultWindowOfSharedWorkFollowsTheRateWithinItsBounds(t *testing.T) {
 	after := func(w window, halves, seconds int) window {
 		for range halves {

@@ -26,6 +26,9 @@ func (h *heartbeat) heard(now instant) { h.heardAt, h.askedAt = now, never }
 
 func (h *heartbeat) pinged(now instant) { h.saidAt, h.askedAt = now, min(h.askedAt, now) }
 
+// align makes a worker's next ping due at a multiple of 250 ms, so that those of a process's workers share a write.
+func (h *heartbeat) align() { h.saidAt -= h.saidAt % instant(workHeartbeat/4) }
+
 func (h *heartbeat) pingAt() instant {
 	at := never
 	if h.ours > 0 {

@@ -240,8 +240,7 @@ func (s *working) report(isPaused bool, now instant) (due instant) {
 	if mustPing {
 		s.heartbeat.pinged(now)
 	}
-	// So that the heartbeats of a process's workers share a write.
-	s.heartbeat.saidAt -= s.heartbeat.saidAt % instant(workHeartbeat/4)
+	s.heartbeat.align()
 	for _, at := range [...]instant{s.flowedAt.add(flowLinger), s.holdUntil} {
 		if now < at {
 			return at

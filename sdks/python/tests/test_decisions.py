@@ -14,6 +14,7 @@ from geminga._holds import Hold, Holds
 from geminga._settles import ACCEPT, ACCEPT_UP_TO, Ask, Request, Settles
 from geminga._way import Way
 from geminga._window import Window
+from geminga._work_line import WorkLine
 from geminga.v1.subscriber_pb2 import Claim, OffsetRange, Settle
 
 seeded = pytest.mark.parametrize("seed", range(60))
@@ -276,6 +277,11 @@ def test_a_process_that_was_frozen_asks_before_it_gives_a_server_up() -> None:
     assert pulse.give_up_at == inf
     pulse.on_pinged(60)
     assert pulse.give_up_at == 61
+
+
+def test_the_heartbeats_of_workers_are_due_together_and_within_a_second() -> None:
+    due = [Heartbeat(1, True, now, WorkLine.heartbeat_step).ping_at for now in (10.0, 10.1, 10.249, 10.25)]
+    assert due == [10.75, 10.75, 10.75, 11]
 
 
 def test_only_the_default_window_of_shared_work_follows_the_rate_within_its_bounds() -> None:

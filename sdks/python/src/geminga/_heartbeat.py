@@ -7,9 +7,12 @@ _ASK_AFTER = 15.0
 
 
 class Heartbeat:
-    def __init__(self, interval: float, promised: bool, now: float) -> None:
-        """`interval` is what we promised, or 0; `promised`: the server knows heartbeats, and keeps to it too."""
-        self._interval = interval or _ASK_AFTER
+    def __init__(self, interval: float, promised: bool, now: float, step: float = 0) -> None:
+        """`interval` is what we promised, or 0; `promised`: the server knows heartbeats, and keeps to it too.
+
+        With a `step`, our pings are due at multiples of it, so that those of many streams share a write.
+        """
+        self._interval, self._step = interval or _ASK_AFTER, step
         self._silence_max = 3 * interval if interval and promised else max(2 * _ASK_AFTER, 3 * interval)
         self._heard_at = self._said_at = now
         self._asked_at = inf
@@ -26,6 +29,8 @@ class Heartbeat:
     @property
     def ping_at(self) -> float:
         ours = self._said_at + self._interval * 0.75
+        if self._step:
+            ours -= ours % self._step
         # A client that sends much and hears nothing asks all the same.
         return min(ours, self._heard_at + self._interval) if self._asked_at == inf else ours
 

@@ -42,6 +42,7 @@ class Line[R: (PublishReply, ConsumeReply, WorkReply)](abc.ABC):
     reply: type[R]
     operation: Operation | None = None
     """The metrics that count its retries."""
+    heartbeat_step = 0.0
 
     def __init__(
         self, connections: Connections, layout: Layout, segment: int, heartbeat: float, lock: threading.Lock
@@ -240,7 +241,7 @@ class Line[R: (PublishReply, ConsumeReply, WorkReply)](abc.ABC):
             elif kind == "opened":
                 self.is_open = True
                 is_promised = isinstance(reply, WorkReply) or reply.opened.feature_level >= 2
-                self._pulse = Heartbeat(self.heartbeat_ms / 1000, is_promised, now)
+                self._pulse = Heartbeat(self.heartbeat_ms / 1000, is_promised, now, self.heartbeat_step)
                 self.on_opened(reply, now)
             elif kind in ("assigned", "revoked"):
                 self.fail(Unavailable("the server did not answer the open"), now)

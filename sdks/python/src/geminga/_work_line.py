@@ -93,6 +93,7 @@ class Run:
 class WorkLine(Line[wire.WorkReply]):
     method = "/geminga.v1.Workers/Work"
     reply = wire.WorkReply
+    heartbeat_step = _HEARTBEAT / 4
 
     def __init__(
         self,
