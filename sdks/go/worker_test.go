@@ -71,6 +71,38 @@ func TestAFailedBatchComesAgainInOrderWithAndWithoutPrefetch(t *testing.T) {
 	}
 }
 
+func TestScatteredMessagesOfABatchArriveWithTheirOwnValuesAndTimes(t *testing.T) {
+	ctx, client := served(t)
+	now := time.Now().Truncate(time.Second)
+	message := func(n uint64) geminga.Message {
+		m := geminga.Message{Value: fmt.Appendf(nil, "%0100d", n), DeliverAt: now.Add(time.Hour)}
+		if n%7 == 0 {
+			m.DeliverAt = now.Add(-time.Duration(n) * time.Second)
+		}
+		return m
+	}
+	for _, compression := range []geminga.Compression{geminga.Uncompressed, geminga.Zstd} {
+		topic := must(client.Admin().CreateTopic(ctx, fmt.Sprint("t", int(compression)), 1)).Name
+		producer := must(client.Producer(ctx, topic, &geminga.ProducerOptions{Compression: compression}))
+		for n := range uint64(350) {
+			must(producer.SendAsync(ctx, message(n)))
+		}
+		check(producer.Flush(ctx))
+		for _, window := range []int{0, 100} {
+			consumer := must(client.Consumer(ctx, topic, fmt.Sprint("s", window), &geminga.ConsumerOptions{
+				Start: geminga.StartEarliest, Settings: geminga.Settings{Type: geminga.Shared}, WindowMessages: window,
+			}))
+			for range 50 {
+				m := must(consumer.Receive(ctx))
+				sent := message(m.ID.Offset)
+				want(t, string(m.Value), string(sent.Value))
+				want(t, m.DeliverAt.UnixMilli(), sent.DeliverAt.UnixMilli())
+				check(m.Accept(ctx))
+			}
+		}
+	}
+}
+
 func TestARestartOfTheServerKeepsTheMessagesInWork(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import threading
+import time
 from unittest.mock import MagicMock
 
 import pytest
@@ -11,6 +12,7 @@ from opentelemetry import trace
 
 import geminga
 from geminga import Settings
+from geminga._records import Compression
 from geminga._runtime import runtime
 from geminga.sync import Client, Received
 
@@ -31,6 +33,25 @@ def test_a_batch_ends_when_it_is_full_or_has_waited(client: Client, topic: str, 
         with pytest.raises(geminga.reasons.InvalidRequest, match="messages_max is 0"):
             consumer.receive_batch(0, 1)
     assert client.admin.backlog(topic, "work") == 0
+
+
+@both_sources
+@pytest.mark.parametrize("compression", [None, "zstd"])
+def test_scattered_messages_of_a_batch_arrive_with_their_own_values_and_times(
+    client: Client, topic: str, window: int | None, compression: Compression | None
+) -> None:
+    later = int(time.time() + HOUR) * 1000
+    times = [later if n % 7 else later - 2000 * HOUR + n for n in range(350)]
+    with client.producer(topic, compression=compression) as producer:
+        for n, at in enumerate(times):
+            producer.enqueue(b"%0100d" % n, deliver_at_ms=at)
+    shared = Settings(type="shared")
+    with client.consumer(topic, "work", start="earliest", settings=shared, window_messages=window) as consumer:
+        for _ in range(50):
+            message = consumer.receive(TIMEOUT)
+            assert (int(message.value), message.deliver_at_ms) == (message.offset, times[message.offset])
+            message.accept()
+    assert client.admin.backlog(topic, "work") == 300
 
 
 @both_sources
