@@ -118,7 +118,8 @@ async fn a_waiting_worker_takes_half_a_task_poll_a_second() {
     let client = Client::builder().server(&server.server).build().await.expect("it connects");
     let mut workers = Vec::new();
     for name in (0..WORKERS).map(|number| format!("s-{number}")) {
-        workers.push(client.consumer("t", &name).build().await.expect("a consumer"));
+        let consumer = client.consumer("t", &name).start(Start::Earliest);
+        workers.push(consumer.build().await.expect("a consumer"));
     }
     let waiting = join_all(workers.iter_mut().map(StreamExt::next));
     let measured = async {
