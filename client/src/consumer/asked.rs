@@ -210,11 +210,18 @@ impl Table {
         let like = (entry.handle.clone(), entry.ask.clone(), entry.together_max);
         let mut ranges: Vec<OffsetRange> = Vec::new();
         let mut gathered = Vec::new();
+        let mut entries = self.entries.range_mut(first..);
         for at in self.waiting.iter().take(LOOKED_AT_MAX) {
             if gathered.len() >= like.2 {
                 break;
             }
-            let Some(entry) = self.entries.get_mut(at) else { continue };
+            // The waiting requests are mostly neighbours, which needs no search.
+            let mut next = entries.next().filter(|(key, _)| *key == at);
+            if next.is_none() {
+                entries = self.entries.range_mut(at..);
+                next = entries.next().filter(|(key, _)| *key == at);
+            }
+            let Some((_, entry)) = next else { continue };
             if !entry.goes_with(&like) {
                 continue;
             }
@@ -228,9 +235,9 @@ impl Table {
             entry.sent = Some(token);
             gathered.push(*at);
         }
-        for at in gathered {
-            self.waiting.remove(&at);
-        }
+        let sent = first..=gathered.last().copied().unwrap_or(first);
+        let mut gathered = gathered.iter().peekable();
+        self.waiting.extract_if(sent, |at| gathered.next_if_eq(&at).is_some()).for_each(drop);
         Some((like.0, like.1, ranges))
     }
 }

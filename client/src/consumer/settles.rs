@@ -23,7 +23,10 @@
 //!               `-- a break: under the new handle
 //! ```
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry as Slot},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use geminga_proto::{
@@ -86,21 +89,20 @@ impl Settles {
         }
         let keeps = matches!(ask, Ask::Extend(_) | Ask::Start { .. });
         let table = if keeps { &mut self.extends } else { &mut self.ends };
-        if let Some(entry) = table.entries.get_mut(&(offset, key)) {
-            if entry.ask == ask {
-                entry.join(waiter, deadline);
-            } else {
-                let _ = waiter.send(Err(Error::not_held())); // settled in another way already
+        let free = match table.entries.entry((offset, key)) {
+            Slot::Vacant(free) => free,
+            Slot::Occupied(known) if known.get().ask == ask => {
+                return known.into_mut().join(waiter, deadline);
             }
-            return;
-        }
+            // It is settled in another way already.
+            Slot::Occupied(_) => return drop(waiter.send(Err(Error::not_held()))),
+        };
         let Some(run) = self.holds.get(offset).filter(|run| run.key == key) else {
             let settled = ask == Ask::Accept && self.is_settled((offset, key));
             let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
             return drop(waiter.send(answer)); // the caller may have stopped waiting
         };
-        let entry = Entry::new(ask, run.handle.clone(), deadline, Some(waiter));
-        table.entries.insert((offset, key), entry);
+        free.insert(Entry::new(ask, run.handle.clone(), deadline, Some(waiter)));
         table.waiting.insert((offset, key));
     }
 
@@ -147,9 +149,7 @@ impl Settles {
         let held = self.holds.messages(self.each_up_to, last);
         for (offset, key, handle) in held {
             let entry = || Entry::new(Ask::Accept, handle, deadline, None);
-            if let std::collections::btree_map::Entry::Vacant(free) =
-                self.ends.entries.entry((offset, key))
-            {
+            if let Slot::Vacant(free) = self.ends.entries.entry((offset, key)) {
                 free.insert(entry());
                 self.ends.waiting.insert((offset, key));
             }
