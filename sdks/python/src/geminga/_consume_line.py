@@ -364,7 +364,7 @@ class ConsumeLine(Line[wire.ConsumeReply], SegmentSettler):
             self._end_stall()
         if self.stream is not None:
             self.stream.set_busy(bool(settles.awaited_frames))
-        if self.closing and not self.owes_leave and not settles.unanswered():
+        if self.closing and not self.owes_leave and not settles.has_unanswered:
             self.end(None if self._reads else wire.ConsumeFrame(leave=wire.Leave()), now)
         return due
 

@@ -30,7 +30,7 @@ class Source[M: Message](Part):
 
     async def receive(self, timeout: float | None = None) -> M:
         """Returns the next message, or raises TimeoutError after `timeout` seconds. Cancelling loses no message."""
-        if timeout is not None:
+        if timeout is not None and type(timeout) is not float:
             no_timedelta("timeout", timeout)
         self._handed_out += 1
         if self._handed_out % _TURN == 0:

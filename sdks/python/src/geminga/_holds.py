@@ -103,7 +103,7 @@ class Holds:
 
     def within(self, first: int, last: int) -> list[Hold]:
         if last - first < len(self.held):
-            return [self.held[offset] for offset in range(first, last + 1) if offset in self.held]
+            return list(filter(None, map(self.held.get, range(first, last + 1))))
         return [hold for hold in self.held.values() if first <= hold.offset <= last]
 
     def lose(self, holds: Iterable[Hold]) -> None:

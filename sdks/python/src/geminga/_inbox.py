@@ -319,7 +319,12 @@ class Inbox:
                 is_receive = waiter is not None and not waiter.is_batch and not self._has_pool
                 if is_receive and self.ends_batch and any(settler.in_work() for settler in self._settlers):
                     self._warnings.on_receive_stalled()
-            while (line := self._next_line(busy)) is not None:
+            while self._ready:
+                for line in self._ready:
+                    if line.segment not in busy and not (self._parents and self._waits_for_parent(line)):
+                        break
+                else:
+                    break
                 # A segment's error comes behind what it delivered, but does not wait for other segments to run dry.
                 if self._errors and not any(one.ended.finished for one in self._ready):
                     break
@@ -334,12 +339,6 @@ class Inbox:
             if self._news is None:
                 self._news = Outcome()
             return self._news
-
-    def _next_line(self, busy: Container[object]) -> ConsumeLine | None:
-        for line in self._ready:
-            if line.segment not in busy and not (self._parents and self._waits_for_parent(line)):
-                return line
-        return None
 
     def _hand_out[M: Message](self, arrival: Arrival, kind: type[M], keep: float | None) -> M | Outcome | None:
         at = arrival.at
@@ -368,7 +367,10 @@ class Inbox:
                 return None
             if hold is not None:
                 hold.keep_until = monotonic() + (self._settings.processing_time_max if keep is None else keep)
-        self._advance(arrival, at + 1)
+        if at + 1 < len(arrival.offsets):  # as `_advance`, without a call for each message
+            arrival.line.next_offset, arrival.at = offset + 1, at + 1
+        else:
+            self._advance(arrival, at + 1)
         return message
 
     def _advance(self, arrival: Arrival, to: int) -> None:

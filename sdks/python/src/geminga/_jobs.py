@@ -137,7 +137,7 @@ class Jobs:
 
     def finish(self, job: Job) -> bool:
         """Its handler has returned. True if there may be a job for more than that handler."""
-        for number in self._followers.pop(job.number, ()):
+        for number in self._followers.pop(job.number, ()) if self._followers else ():
             heappush(self._freed, number)
         if (lane := job.message or job.lane) is not None:
             for number in self._busy.pop(lane, ()):

@@ -165,7 +165,7 @@ class Held(Message):
     def _settle(self, ask: Ask) -> Pending[None]:
         assert self._origin.settler is not None and self._hold is not None
         pending = self._origin.settler.settle(self._hold, ask)
-        if ask.verb != "extend":
+        if ask is ACCEPT or ask.verb != "extend":
             self._consumer = None  # closing waits for the answer
         return pending
 

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import nullcontext, suppress
 from time import monotonic
+from types import CoroutineType, coroutine
 from typing import Any
 
 from . import _trace
@@ -20,6 +21,7 @@ from ._jobs import Job, Lane
 from ._message import Held
 from ._names import LONGEST, positive, seconds
 from ._pending import Outcome, locking
+from ._settles import ACCEPT
 from ._suspects import isolation
 from ._watchdog import Call, Watchdog
 from ._work_line import WorkLine
@@ -34,6 +36,18 @@ _NO_SPAN = nullcontext()
 class NotAsync(TypeError):
     def __init__(self) -> None:
         super().__init__("the handler must be `async def`; geminga.sync runs plain functions")
+
+
+def _awaitable(handling: Awaitable[object]) -> Awaitable[object]:
+    if not inspect.isawaitable(handling):
+        raise NotAsync
+    return handling
+
+
+@coroutine
+def _pass_turn() -> Generator[None]:
+    """As `asyncio.sleep(0)`, with one frame instead of two."""
+    yield
 
 
 def _line_of(message: Held) -> ConsumeLine:
@@ -53,7 +67,7 @@ class _Cancellation:
     """Cancels the overdue call of a task, which then goes on with other messages."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, task: asyncio.Task[None], call: Call) -> None:
-        self._loop, self._task, self._call, self._is_requested = loop, task, call, False
+        self._loop, self._task, self._call, self.is_requested = loop, task, call, False
 
     def __call__(self, job: object, reason: str) -> None:
         """From any thread."""
@@ -62,13 +76,12 @@ class _Cancellation:
 
     def _cancel(self, job: object, reason: str) -> None:
         if self._call.job is job:
-            self._is_requested = self._task.cancel(reason)
+            self.is_requested = self._task.cancel(reason)
 
     def undo(self) -> None:
         """Otherwise `asyncio.timeout` and task groups would believe that the next handler is being cancelled."""
-        if self._is_requested:
-            self._task.uncancel()
-        self._is_requested = False
+        self._task.uncancel()
+        self.is_requested = False
 
 
 class Pool[H: Held]:
@@ -204,8 +217,13 @@ class Pool[H: Held]:
             failure = DeadlineExceeded.reason if is_overdue else None if error is None else "handler"
             processes.time(monotonic() - call.started_at, failure)
         if not isinstance(job, list):
-            if not job.is_overdue:
-                job._leave_block(error, with_traceback=True)
+            hold = job._hold
+            assert hold is not None
+            if error is not None:
+                if not hold.is_overdue:
+                    job._leave_block(error, with_traceback=True)
+            elif hold.request is None and not hold.is_overdue:
+                job._settle(ACCEPT)
         elif not job[0].is_overdue:
             self._inbox.settle_batch(job, error)
             if isinstance(error, Exception):
@@ -236,14 +254,18 @@ class Pool[H: Held]:
                 try:
                     call.begin(step)
                     try:
-                        with (self._spans and self._spans.around(step)) or _NO_SPAN:
-                            if not inspect.isawaitable(handling := handler(step)):
-                                raise NotAsync
-                            await handling
+                        span = self._spans and self._spans.around(step)
+                        if span:
+                            with span:
+                                await _awaitable(handler(step))
+                        else:
+                            handling = handler(step)
+                            await (handling if type(handling) is CoroutineType else _awaitable(handling))
                     finally:
                         if not loop.is_closed():  # else the garbage collector ends the task, maybe under the lock
                             self._watchdog.end(call)
-                            cancellation.undo()
+                            if cancellation.is_requested:
+                                cancellation.undo()
                 except NotAsync as error:
                     self._fail(TypeError(*error.args))
                     return
@@ -256,7 +278,7 @@ class Pool[H: Held]:
                     self._finish(call, step, error)
                 else:
                     self._finish(call, step, None)
-                await asyncio.sleep(0)  # a handler that never waits must not starve the loop
+                await _pass_turn()  # a handler that never waits must not starve the loop
 
         self._watchdog.start()
         workers = {asyncio.create_task(work(call)): call for call in calls}

@@ -14,7 +14,7 @@ from ._exit import Unconfirmed
 from ._holds import Hold, Holds
 from ._pending import Outcome, locking
 from ._runtime import runtime
-from ._settles import SETTLE_TIMEOUT, Ask, Request, Settles
+from ._settles import ACCEPT, SETTLE_TIMEOUT, Ask, Request, Settles
 from ._status import in_stream
 from ._suspects import isolation
 from .v1.subscriber_pb2 import SettleRefused
@@ -55,7 +55,7 @@ class SegmentSettler(abc.ABC):
         """From any thread, without the lock."""
         with self.lock:
             now = monotonic()
-            if ask.verb == "extend":
+            if ask is not ACCEPT and ask.verb == "extend":
                 hold.extended = now, (ask.ms or 0) / 1000
             request = self.request(hold, ask, now + SETTLE_TIMEOUT)
         if self.timing is not None and request.deadline == now + SETTLE_TIMEOUT:  # else it repeats an earlier one
@@ -83,7 +83,7 @@ class SegmentSettler(abc.ABC):
             if not self.settles.waiting:
                 self.wake()
             request = self.settles.request(hold, ask, deadline)
-        if ask.verb in ("release", "give_back"):
+        if ask is not ACCEPT and ask.verb in ("release", "give_back"):
             self.on_release(hold, request)
         return request
 

@@ -74,7 +74,8 @@ class Request(Outcome, Pending[None]):
     __slots__ = ("hold", "ask", "deadline", "uncertain", "is_revoked", "together_max", "_on_awaited", "timing")
 
     def __init__(self, hold: Hold, ask: Ask, deadline: float, on_awaited: Callable[[], None] = lambda: None) -> None:
-        Outcome.__init__(self)
+        self.finished = False  # as `Outcome.__init__`, without a call for each message
+        self.error = self._wakers = None
         self._on_awaited = on_awaited
         self.hold = hold
         self.ask = ask
@@ -95,6 +96,13 @@ class Request(Outcome, Pending[None]):
             self.time()
         self._on_awaited()
         return super()._register(wake)
+
+    def done(self) -> bool:
+        return self.finished
+
+    def result(self, timeout: float | None = None) -> None:
+        if not self.finished or self.error is not None:
+            super().result(timeout)
 
     def _outcome(self) -> Outcome:
         return self
@@ -124,6 +132,11 @@ class Settles:
 
     def request(self, hold: Hold, ask: Ask, deadline: float) -> Request:
         earlier = hold.request
+        if ask is ACCEPT and earlier is None and not hold.lost and self._holds.held.get(hold.offset) is hold:
+            request = Request(hold, ask, deadline, self._on_awaited)  # the usual case, with the fewest checks
+            self.waiting.append(request)
+            hold.request = request
+            return request
         if earlier is not None and earlier.ask == ask:
             earlier.deadline = min(earlier.deadline, deadline)
             return earlier
@@ -242,7 +255,8 @@ class Settles:
         elif ask is ACCEPT_UP_TO:
             self._holds.settle(self._covered.pop(token))
         else:
-            self._overtakable.difference_update(requests)
+            if self._overtakable:
+                self._overtakable.difference_update(requests)
             self._holds.settle([request.hold for request in requests], and_again=ask.verb in ("accept", "reject"))
         for request in requests:
             request.hold = _GONE
@@ -330,6 +344,10 @@ class Settles:
     def unanswered(self) -> list[Request]:
         every = self.waiting + [request for requests in self.flying.values() for request in requests]
         return [request for request in every if not request.finished]
+
+    @property
+    def has_unanswered(self) -> bool:
+        return any(not request.finished for requests in (self.waiting, *self.flying.values()) for request in requests)
 
     def expire(self, now: float) -> None:
         for requests in (self.waiting, *self.flying.values()):

@@ -431,8 +431,12 @@ class WorkLine(Line[wire.WorkReply]):
         due = self._report(now) if self.has_capacity and runtime.unpaused.is_set() else inf
         self._lingers = due <= now + SETTLE_LINGER
         if self.stream is not None:
-            self.stream.set_busy(any(segment.settles.awaited_frames for segment in self._flying.values()))
-        if self.closing and not self.owes_leave and not any(one.settles.unanswered() for one in self.segments.values()):
+            self.stream.set_busy(any(segment.settles.awaited_frames for segment in set(self._flying.values())))
+        if (
+            self.closing
+            and not self.owes_leave
+            and not any(one.settles.has_unanswered for one in self.segments.values())
+        ):
             self.end(wire.WorkFrame(leave=Leave()), now)
         return min(due, self._sweep_at, self.jobs.return_at)
 

@@ -172,7 +172,7 @@ class _Source[M: Message](_Opened):
 
     def receive(self, timeout: float | None = None) -> M:
         """Returns the next message. Raises TimeoutError after `timeout` seconds."""
-        if timeout is not None:
+        if timeout is not None and type(timeout) is not float:
             no_timedelta("timeout", timeout)
         if isinstance(taken := self._inbox.take(self._kind), Outcome):
             taken = blocked(one(self._inbox, self._kind, timeout))
