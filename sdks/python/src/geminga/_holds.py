@@ -51,9 +51,12 @@ class Hold:
 
 def runs(offsets: Iterable[int]) -> list[list[int]]:
     """Offsets as inclusive ranges."""
+    ordered = sorted(offsets)
+    if ordered and ordered[-1] - ordered[0] + 1 == len(ordered) == len(set(ordered)):
+        return [[ordered[0], ordered[-1]]]
     found: list[list[int]] = []
     last = -2
-    for offset in sorted(offsets):
+    for offset in ordered:
         if offset > last + 1:
             if found:
                 found[-1][1] = last

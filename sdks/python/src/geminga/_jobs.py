@@ -124,10 +124,11 @@ class Jobs:
 
     def claim(self, job: Job, message: tuple[int, int]) -> bool:
         """For a pool's job without a lane. False if a handler still has its message: it waits for that `finish`."""
-        if (earlier := self._busy.get(message)) is not None:
-            self._busy[message] = [*(number for number in earlier if number in self.waiting), job.number]
+        if message in self._busy:
+            self._busy[message] = [*(number for number in self._busy[message] if number in self.waiting), job.number]
             return False
-        self._busy[message], job.message = [], message
+        self._busy[message] = []
+        job.message = message
         return True
 
     @property

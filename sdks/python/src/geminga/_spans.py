@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 _PROPAGATORS = {"traceparent": TraceContextTextMapPropagator(), "baggage": W3CBaggagePropagator()}
 _LINKS_MAX = 128  # OpenTelemetry's default limit
+_VALUE_PREFIX_MAX = 6  # a tag and a length
 
 
 def inject(headers: list[tuple[str, bytes]]) -> None:
@@ -46,10 +47,12 @@ class Spans:
         """None if there is nothing to record or to pass on."""
         if isinstance(job, list):
             return self._span(job)
-        headers = job._record.headers
-        if self._records or (headers and ("traceparent" in headers or "baggage" in headers)):
+        if self._records:
             return self._span([job])
-        return None
+        if len(job._encoded) <= len(job.value) + _VALUE_PREFIX_MAX:  # it has no headers, whose map is slow to get
+            return None
+        headers = job._record.headers
+        return self._span([job]) if headers and ("traceparent" in headers or "baggage" in headers) else None
 
     @contextmanager
     def _span(self, messages: Sequence[Held]) -> Iterator[None]:

@@ -75,19 +75,23 @@ class WorkSegment(SegmentSettler):
 class Run:
     """The stored batch of some jobs. It is unpacked when the first of them starts."""
 
-    __slots__ = ("segment", "delivery", "origin", "records")
+    __slots__ = ("segment", "delivery", "origin", "records", "_damage")
 
     def __init__(self, segment: WorkSegment, delivery: Delivery) -> None:
         self.segment, self.delivery = segment, delivery
         self.origin = Origin(segment.topic, segment.number, delivery, segment)
-        self.records: Sequence[bytes] | Damaged | None = None
+        self.records: Sequence[bytes] | None = None
+        self._damage: Damaged | None = None
 
-    def unpack(self) -> Sequence[bytes] | Damaged:
-        try:
-            self.records = split(self.delivery)
-        except Damaged as damage:
-            self.records = damage.with_traceback(None)
-        return self.records
+    def unpack(self) -> Sequence[bytes]:
+        """Raises Damaged, and decodes a damaged batch only once."""
+        if self._damage is None:
+            try:
+                self.records = split(self.delivery)
+                return self.records
+            except Damaged as damage:
+                self._damage = damage.with_traceback(None)
+        raise Damaged(*self._damage.args)
 
 
 class WorkLine(Line[wire.WorkReply]):
@@ -197,8 +201,7 @@ class WorkLine(Line[wire.WorkReply]):
                 self.jobs.put_back(job)
                 return later
         try:
-            if isinstance(records := run.records or run.unpack(), Damaged):
-                raise Damaged(*records.args)
+            records = run.unpack() if run.records is None else run.records
             message = kind(run.origin, job.offset, records[job.offset - run.origin.base], job)
         except Damaged as damage:
             self._reject(job, damage, now)
