@@ -38,6 +38,24 @@ def test_batches_keep_their_bounds_and_hand_out_each_message_once_in_order(seed:
         assert not alone & {entry[1] for entry in batch.entries}
 
 
+@seeded
+def test_the_short_way_of_plain_messages_makes_the_same_batches(seed: int) -> None:
+    dice, now = random.Random(seed), 0.0
+    settings = Batching(bytes_max=100, messages_max=5, linger=1, timeout=10)
+    short, long, joined = Batcher(0, settings), Batcher(0, settings), 0
+    for number in range(300):
+        now += dice.random() / 2
+        entry = bytes(dice.choice([1, 10, 10, 40, 50])), number, False, 0
+        alone, has_schedule, needs_queues, is_pinned = rare = [dice.random() < 0.05 for _ in range(4)]
+        schedule = (1, 1) if has_schedule else None
+        long.add(entry, alone, now, now + 10, None, schedule, needs_queues, is_pinned)
+        if not any(rare) and short.join(entry, now + 10):
+            joined += 1
+        else:
+            short.add(entry, alone, now, now + 10, None, schedule, needs_queues, is_pinned)
+    assert joined and [vars(batch) for batch in short.batches] == [vars(batch) for batch in long.batches]
+
+
 def test_a_message_that_has_waited_for_space_takes_no_fresh_one_along_when_its_time_is_over() -> None:
     batcher = Batcher(0, Batching(bytes_max=100, messages_max=5, linger=0, timeout=60))
     batcher.add((b"waited", 0, False, 0), False, 59, 60)

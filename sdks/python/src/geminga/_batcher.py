@@ -43,6 +43,8 @@ class Batch(Outcome):
         """The priority and TTL of the messages that have either, by their places."""
         self.needs_queues = False
         """All its messages have a priority or a TTL, and the server was not known to take them."""
+        self.is_plain = False
+        """It has no transaction, chosen segment, priority or TTL."""
         self.frame: PublishFrame | None = None
         self.lo = self.hi = 0
         self.uncertain = False
@@ -91,6 +93,23 @@ class Batcher:
         self._age_max = max(settings.linger, settings.timeout / 10)
         self.batches: deque[Batch] = deque()
 
+    def join(self, entry: Entry, deadline: float) -> Batch | None:
+        """A short way to `add` a plain message that neither begins a batch nor fills one. None if it is not added."""
+        if self.batches:
+            batch, settings = self.batches[-1], self._settings
+            size = batch.size + len(entry[0])
+            if (
+                batch.is_plain
+                and not batch.full
+                and size < settings.bytes_max
+                and len(batch.entries) + 1 < settings.messages_max
+                and deadline - batch.deadline <= self._age_max
+            ):
+                batch.entries.append(entry)
+                batch.size = size
+                return batch
+        return None
+
     def add(
         self,
         entry: Entry,
@@ -119,12 +138,14 @@ class Batcher:
             self.flush()
             batch = Batch(self._segment, now, deadline, work)
             batch.needs_queues, batch.is_pinned = needs_queues, is_pinned
+            batch.is_plain = work is None and not needs_queues and not is_pinned
             batch.entries.append(entry)
             self.batches.append(batch)
         else:
             batch.entries.append(entry)
         if schedule is not None:
             batch.schedules[len(batch.entries) - 1] = schedule
+            batch.is_plain = False
         batch.size += size
         batch.full = alone or len(batch.entries) >= settings.messages_max or batch.size >= settings.bytes_max
         return batch

@@ -58,16 +58,18 @@ class Sent(Pending[Receipt]):
         return self._batch
 
     def _value(self) -> Receipt:
-        if isinstance(found := self._batch.find(self._place), BaseException):
-            raise copy.copy(found)
-        batch, place = found
+        batch, place = self._batch, self._place
+        if batch.removed or batch.moved:
+            if isinstance(found := batch.find(place), BaseException):
+                raise copy.copy(found)
+            batch, place = found
         receipt = batch.receipt
         if receipt is None:
             return Receipt(batch.segment, None, True, None)
-        base = receipt.base_offset
+        base, duplicate = receipt.base_offset, receipt.duplicate
         # A copy from an earlier stream still has the removed messages.
-        offset = None if base == _NO_OFFSET or (receipt.duplicate and batch.removed) else base + place
-        return Receipt(batch.segment, offset, receipt.duplicate, _LEVELS.get(receipt.level))
+        offset = None if base == _NO_OFFSET or (duplicate and batch.removed) else base + place
+        return Receipt(batch.segment, offset, duplicate, _LEVELS.get(receipt.level))
 
 
 @dataclass(frozen=True)
@@ -183,11 +185,20 @@ class Outbox:
                 raise MessageTooLarge(
                     f"a message has {len(record)} bytes in all, at most {MESSAGE_BYTES_MAX} are allowed"
                 )
-            wishes = schedule = None
-            if priority or ttl is not None:
-                schedule = checked_priority("priority", priority), NO_TTL if ttl is None else long_millis("ttl", ttl)
-            is_placed = segment is not None or expected_offset is not None
-            if listed or deliver_at_ms or is_placed or work is not None or schedule:
+            wishes = None
+            if (
+                listed
+                or deliver_at_ms
+                or priority
+                or ttl is not None
+                or segment is not None
+                or expected_offset is not None
+                or work is not None
+            ):
+                schedule = None
+                if priority or ttl is not None:
+                    priority = checked_priority("priority", priority)
+                    schedule = priority, NO_TTL if ttl is None else long_millis("ttl", ttl)
                 expected = None if expected_offset is None else unsigned("expected_offset", expected_offset)
                 at = unsigned("deliver_at_ms", deliver_at_ms or 0)
                 if at > _DELIVER_AT_MS_MAX:  # the server would refuse its whole batch
@@ -243,7 +254,12 @@ class Outbox:
         if line.fenced is not None:
             raise copy.copy(line.fenced)
         entry = record, hashed, key is not None, 0 if wishes is None else wishes.deliver_at_ms
-        batch = self._add(line, entry, wishes, now, deadline)
+        if wishes is None and (batch := line.batcher.join(entry, deadline)):
+            cost = len(record) + _OVERHEAD_BYTES
+            batch.cost += cost
+            self._used += cost
+        else:
+            batch = self._add(line, entry, wishes, now, deadline)
         return Sent(batch, len(batch.entries) - 1)
 
     def _add(self, line: PublishLine, entry: Entry, wishes: _Wishes | None, now: float, deadline: float) -> Batch:

@@ -166,12 +166,14 @@ class Pending(abc.ABC, Generic[T_co]):  # noqa: UP046 - the released interface n
         outcome = self._outcome()
         if not outcome.finished and not outcome.block(timeout):
             raise TimeoutError("the response has not arrived yet")
-        outcome.check()
+        if outcome.error is not None:
+            outcome.check()
         return self._value()
 
     def __await__(self) -> Generator[Any, None, T_co]:
         outcome = self._outcome()
         if not outcome.finished:
             yield from outcome.wait().__await__()
-        outcome.check()
+        if outcome.error is not None:
+            outcome.check()
         return self._value()
