@@ -338,32 +338,39 @@ impl Cursor {
                 }))
             }
             Settlement::Commit { commit, back } => {
-                let to = u64::try_from(commit.offset)
-                    .ok()
-                    .or(back.then_some(commit.left_at))
-                    .map(|to| to.min(bounds.end.0).max(bounds.first.0));
-                let commit = Some(commit.clone());
-                match to.filter(|_| *back) {
-                    Some(mark_delete_next) => {
-                        let reset_epoch = reset_epoch + 1;
-                        plain(Record::Reset(Reset {
-                            subscription,
-                            mark_delete_next,
-                            reset_epoch,
-                            commit,
-                        }))
-                    }
-                    None => {
-                        let up_to = to.and_then(|to| to.checked_sub(1));
-                        plain(Record::Acked(Acked { up_to, commit, ..record }))
-                    }
-                }
+                return self.decide_commit(id, commit.clone(), *back, bounds);
             }
         }?;
         // A key table has a limit of its own.
         let fits = matches!(settlement, Settlement::Keys(_))
             || decided.record.encoded_len() <= bounds.record_bytes_max;
         if fits { Ok(decided) } else { Err(CursorError::TooManyRuns { limit: bounds.holes_max }) }
+    }
+
+    /// As [`Self::settle`] for a [`Settlement::Commit`], which moves into the record. A pending reset makes no difference to it.
+    pub(crate) fn decide_commit(
+        &self,
+        id: SubscriptionId,
+        commit: Commit,
+        back: bool,
+        bounds: &Bounds,
+    ) -> Result<Decided, CursorError> {
+        let to = u64::try_from(commit.offset)
+            .ok()
+            .or(back.then_some(commit.left_at))
+            .map(|to| to.min(bounds.end.0).max(bounds.first.0));
+        let (subscription, reset_epoch, commit) = (id.0, self.reset_epoch, Some(commit));
+        let record = if let Some(mark_delete_next) = to.filter(|_| back) {
+            let reset_epoch = reset_epoch + 1;
+            Record::Reset(Reset { subscription, mark_delete_next, reset_epoch, commit })
+        } else {
+            let up_to = to.and_then(|to| to.checked_sub(1));
+            Record::Acked(Acked { subscription, reset_epoch, up_to, commit, ..Acked::default() })
+        };
+        if record.encoded_len() > bounds.record_bytes_max {
+            return Err(CursorError::TooManyRuns { limit: bounds.holes_max });
+        }
+        Ok(Decided { record, runs: 0, decisions: 0 })
     }
 
     /// Merges inclusive runs that are to be settled into half-open ones from mark-delete on. Also returns the number of runs that

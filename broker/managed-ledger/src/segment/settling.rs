@@ -312,7 +312,7 @@ impl Settling {
                 let Some(cursor) = cursors.get(&id) else {
                     return Err(Err(SettleError::UnknownCursor));
                 };
-                let mut resolved = self.decide(id, cursor, &settlement).map_err(Err)?;
+                let mut resolved = self.decide(id, cursor, settlement).map_err(Err)?;
                 if let Resolved::Record(_, decided) = &mut resolved
                     && let Record::Acked(acked) = &mut decided.record
                 {
@@ -380,10 +380,14 @@ impl Settling {
         &self,
         id: SubscriptionId,
         cursor: &Cursor,
-        settlement: &Settlement,
+        settlement: Settlement,
     ) -> Result<Resolved, SettleError> {
         let bounds = self.bounds(id);
-        let decided = cursor.settle(id, settlement, &bounds).map_err(|error| match error {
+        let decided = match settlement {
+            Settlement::Commit { commit, back } => cursor.decide_commit(id, commit, back, &bounds),
+            other => cursor.settle(id, &other, &bounds),
+        };
+        let decided = decided.map_err(|error| match error {
             CursorError::OutOfRange => SettleError::OutOfRange { end: bounds.end },
             CursorError::TooManyRuns { limit } => SettleError::TooManyHoles { limit },
             CursorError::Conflict => SettleError::TxnConflict,
