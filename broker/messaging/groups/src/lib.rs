@@ -14,7 +14,7 @@ use geminga_messages::Messages;
 pub use self::{
     offsets::{
         CommitKind, CommitOutcome, ConsumerPresence, ExternalClient, GroupLog, GroupReadPurpose,
-        SegmentCursorRef, StableOffset, delete_retries,
+        NewCommit, SegmentCursorRef, StableOffset, delete_retries,
         external::{GroupConfig, GroupStart},
     },
     reader::{

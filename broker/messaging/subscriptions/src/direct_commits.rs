@@ -32,10 +32,11 @@ pub const FORWARD_OFFSETS_MAX: usize = 256;
 pub fn may_commit_directly(
     context: &BrokerContext,
     subscription: &Subscription,
-    commit: &Commit,
+    offset: i64,
+    metadata: &str,
 ) -> bool {
-    commit.offset >= 0
-        && commit.metadata.len() <= METADATA_BYTES_MAX
+    offset >= 0
+        && metadata.len() <= METADATA_BYTES_MAX
         && context.feature_level.get() >= Feature::DirectCommits.level()
         && needs_no_dispatcher(subscription)
 }

@@ -8,11 +8,10 @@ use geminga_proto::{
     access::Action,
     ids::SegmentId,
     internal::v1::segment_request::{CommitForward, ForwardOffset},
-    storage::v1::Commit,
 };
 use geminga_subscriptions::{FORWARD_OFFSETS_MAX, may_commit_directly};
 
-use super::SegmentCursorRef;
+use super::{NewCommit, SegmentCursorRef};
 use crate::ConsumerGroups;
 
 impl ConsumerGroups {
@@ -20,7 +19,7 @@ impl ConsumerGroups {
     pub(super) async fn commit_forward(
         &self,
         session: &Session,
-        commits: &[(SegmentCursorRef<'_>, Commit)],
+        commits: &[(SegmentCursorRef<'_>, NewCommit<'_>)],
     ) -> Vec<bool> {
         let (calls, places) = self.forward_calls(session, commits);
         let calls: Vec<Result<(SegmentId, CommitForward), Refusal>> =
@@ -38,7 +37,7 @@ impl ConsumerGroups {
     fn forward_calls(
         &self,
         session: &Session,
-        commits: &[(SegmentCursorRef<'_>, Commit)],
+        commits: &[(SegmentCursorRef<'_>, NewCommit<'_>)],
     ) -> (Vec<(SegmentId, CommitForward)>, Vec<Place>) {
         let id_of =
             |of: &SegmentCursorRef<'_>| SegmentId { topic: of.topic.id, segment: of.segment };
@@ -55,7 +54,7 @@ impl ConsumerGroups {
         let (mut open, mut allowed) = (BTreeMap::new(), None);
         for (((of, commit), owner), place) in commits.iter().zip(owners).zip(&mut places) {
             let (topic, subscription) = (of.topic, of.subscription);
-            if !may_commit_directly(&self.core, subscription, commit)
+            if !may_commit_directly(&self.core, subscription, commit.offset, commit.metadata)
                 || topic.segment(of.segment).is_err()
             {
                 continue;
@@ -95,9 +94,9 @@ impl ConsumerGroups {
 type Place = Option<(usize, usize)>;
 
 /// Returns the place of the offset, which must not be negative.
-fn add(call: &mut CommitForward, segment: u32, commit: &Commit) -> usize {
-    if call.metadata.last() != Some(&commit.metadata) {
-        call.metadata.push(commit.metadata.clone());
+fn add(call: &mut CommitForward, segment: u32, commit: &NewCommit<'_>) -> usize {
+    if call.metadata.last().map(String::as_str) != Some(commit.metadata) {
+        call.metadata.push(commit.metadata.to_owned());
     }
     call.offsets.push(ForwardOffset {
         segment,

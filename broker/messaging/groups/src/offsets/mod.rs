@@ -49,6 +49,15 @@ pub struct SegmentCursorRef<'a> {
     pub segment: u32,
 }
 
+/// An offset to commit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NewCommit<'a> {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub metadata: &'a str,
+    pub fence: u64,
+}
+
 /// The effect of a commit.
 #[derive(Clone, Copy, Debug)]
 pub enum CommitKind<'a> {
@@ -123,7 +132,7 @@ impl ConsumerGroups {
     pub async fn commit_offsets(
         &self,
         session: &Session,
-        commits: &[(SegmentCursorRef<'_>, Commit)],
+        commits: &[(SegmentCursorRef<'_>, NewCommit<'_>)],
         kind: CommitKind<'_>,
     ) -> Vec<Result<CommitOutcome, Refusal>> {
         // An older owner would take a commit in a transaction for a plain one.
@@ -162,18 +171,20 @@ impl ConsumerGroups {
         &self,
         session: &Session,
         of: &SegmentCursorRef<'_>,
-        commit: &Commit,
+        commit: &NewCommit<'_>,
         kind: CommitKind<'_>,
     ) -> CommitOffset {
+        let NewCommit { offset, leader_epoch, metadata, fence } = *commit;
+        let metadata = metadata.to_owned();
         let call = CommitOffset {
             name: of.subscription.name.as_str().to_owned(),
             subscription: of.subscription.id.0,
-            commit: Some(commit.clone()),
+            commit: Some(Commit { offset, metadata, leader_epoch, fence, ..Commit::default() }),
             ..CommitOffset::default()
         };
         match kind {
             CommitKind::Plain => {
-                let moves_to = match commit.offset {
+                let moves_to = match offset {
                     EARLIEST => Some(SubscriptionStart::Earliest.into()),
                     LATEST => Some(SubscriptionStart::Latest.into()),
                     _ => None,
@@ -187,7 +198,6 @@ impl ConsumerGroups {
                 ..call
             },
             CommitKind::Clear => {
-                let fence = commit.fence;
                 let none =
                     Commit { offset: NO_OFFSET, leader_epoch: -1, fence, ..Commit::default() };
                 CommitOffset { commit: Some(none), ..call }

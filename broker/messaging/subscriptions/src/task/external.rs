@@ -103,7 +103,12 @@ impl DispatcherTask {
         // Commits without a fence are of consumers that never send direct ones.
         self.commits.may_go_direct = txn.is_none()
             && commit.fence > 0
-            && may_commit_directly(&self.shared.core, &self.commits.subscription, &commit)
+            && may_commit_directly(
+                &self.shared.core,
+                &self.commits.subscription,
+                commit.offset,
+                &commit.metadata,
+            )
             && ledger.plain_cursor(self.id).is_some();
         skip_messages_for_others(ledger, self.id, &mut commit);
         if let Some(txn) = txn {

@@ -6,7 +6,9 @@ use geminga_core::{
     Refusal, State, Subscription, Topic,
     kafka_acl::{DELETE, KafkaResource, READ, WRITE},
 };
-use geminga_groups::{CommitKind, CommitOutcome, GroupStart, SegmentCursorRef, StableOffset};
+use geminga_groups::{
+    CommitKind, CommitOutcome, GroupStart, NewCommit, SegmentCursorRef, StableOffset,
+};
 use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{
@@ -19,7 +21,6 @@ use geminga_proto::{
     access::{Action, Scope},
     ids::SegmentId,
     names::SubscriptionName,
-    storage::v1::Commit,
     v1::{SubscriptionSettings, SubscriptionType},
 };
 use geminga_transactions::Holder;
@@ -80,14 +81,14 @@ fn refused(topic: &CommitTopic, code: Code) -> TopicCodes {
     codes(topic.name.clone(), topic.partitions.iter().map(|one| one.partition_index), code)
 }
 
-fn commit_of(asked: &CommitPartition, fence: u64) -> Result<Commit, Failure> {
-    let metadata = asked.committed_metadata.clone().unwrap_or_default();
+fn commit_of(asked: &CommitPartition, fence: u64) -> Result<NewCommit<'_>, Failure> {
+    let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         let words = format!("metadata may have at most {METADATA_BYTES_MAX} bytes");
         return Err(Failure::new(Code::OFFSET_METADATA_TOO_LARGE, words));
     }
     let (offset, leader_epoch) = (asked.committed_offset, asked.committed_leader_epoch);
-    Ok(Commit { offset, metadata, leader_epoch, fence, ..Commit::default() })
+    Ok(NewCommit { offset, leader_epoch, metadata, fence })
 }
 
 pub(crate) async fn commit(
@@ -264,7 +265,7 @@ impl Coordinated<'_> {
     async fn store(
         &self,
         committing: &Committing,
-        commits: Vec<(SegmentCursorRef<'_>, Commit)>,
+        commits: Vec<(SegmentCursorRef<'_>, NewCommit<'_>)>,
     ) -> Vec<Result<(), Failure>> {
         let (session, groups) = (&self.client.session, &self.client.kafka.services.groups);
         let replies = groups.commit_offsets(session, &commits, committing.kind(false)).await;
@@ -409,7 +410,7 @@ impl Coordinated<'_> {
         }
         let ((), fence) = client.kafka.groups.with_fence(&self.key, 0, |_, _| ())?;
         let gone: Vec<_> =
-            gone.into_iter().map(|of| (of, Commit { fence, ..Commit::default() })).collect();
+            gone.into_iter().map(|of| (of, NewCommit { fence, ..NewCommit::default() })).collect();
         let lent = client.lent(KafkaResource::Group(&self.key.1), DELETE);
         let cleared = client
             .kafka

@@ -2,11 +2,8 @@
 //! group gets it. A cursor always has an offset, also on a segment that was added later.
 
 use geminga_core::Refusal;
-use geminga_groups::{CommitKind, GroupLog, SegmentCursorRef};
-use geminga_proto::{
-    storage::v1::Commit,
-    v1::{SubscriptionStart, read_from::From as Place},
-};
+use geminga_groups::{CommitKind, GroupLog, NewCommit, SegmentCursorRef};
+use geminga_proto::v1::{SubscriptionStart, read_from::From as Place};
 
 use super::{Target, check_type, retries};
 use crate::{
@@ -51,7 +48,7 @@ async fn begin(request: &Request, target: &Target, log: &GroupLog) -> Result<Gro
     if client_chooses && let Some(subscription) = log.subscription() {
         let mut cursors = Vec::new();
         for segment in 0..topic.segments.len() as u32 {
-            cursors.push((SegmentCursorRef { topic, subscription, segment }, Commit::default()));
+            cursors.push((SegmentCursorRef { topic, subscription, segment }, NewCommit::default()));
         }
         for cleared in
             request.services().groups.commit_offsets(session, &cursors, CommitKind::Clear).await
