@@ -113,9 +113,9 @@ async fn a_commit_is_one_call_for_each_owner_and_writes_only_the_offsets_that_ch
     // Each partition has its own result, also where a call is too large for one frame.
     let mut request = committing(2);
     for one in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        one.committed_metadata = Some("m".repeat(4_096));
+        one.committed_metadata = Some("m".repeat(4_096).into());
     }
-    request.topics[0].partitions[3].committed_metadata = Some("m".repeat(4_097));
+    request.topics[0].partitions[3].committed_metadata = Some("m".repeat(4_097).into());
     request.topics[1].partitions[4].partition_index = PARTITIONS;
     let (mut results, mut offsets) = ([Code::NONE; 100], offsets_from(2));
     (results[3], offsets[3]) = (Code::OFFSET_METADATA_TOO_LARGE, 4);

@@ -172,7 +172,7 @@ impl Transactional {
     pub(super) fn committing(&self, member: (&str, i32), offset: i64) -> TxnOffsetCommitRequest {
         let partition = TxnCommitPartition {
             committed_offset: offset,
-            committed_metadata: Some(format!("at {offset}")),
+            committed_metadata: Some(format!("at {offset}").into()),
             ..Default::default()
         };
         TxnOffsetCommitRequest {

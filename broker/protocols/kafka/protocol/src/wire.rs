@@ -3,7 +3,7 @@
 //! In a message's *flexible* versions lengths are varints, one too high so that 0 is null, and every structure ends with tagged fields.
 //! Those that a table does not name are skipped.
 
-use std::{collections::VecDeque, io::IoSlice};
+use std::{borrow::Cow, collections::VecDeque, fmt, io::IoSlice, ops::Deref};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -93,6 +93,15 @@ impl Reader {
             Err(Malformed::Short)
         } else {
             Ok(length)
+        }
+    }
+
+    /// The bytes of a string; none for null.
+    fn text(&mut self) -> Result<Option<Bytes>, Malformed> {
+        match self.length::<i16>()? {
+            Some(length) if length > TEXT_BYTES_MAX => Err(Malformed::Length),
+            Some(length) => self.take(length).map(Some),
+            None => Ok(None),
         }
     }
 
@@ -286,11 +295,7 @@ impl Wire for bool {
 
 impl Wire for Option<String> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        match from.length::<i16>()? {
-            Some(length) if length > TEXT_BYTES_MAX => Err(Malformed::Length),
-            Some(length) => Ok(Some(String::from_utf8_lossy(&from.take(length)?).into_owned())),
-            None => Ok(None),
-        }
+        Ok(from.text()?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     fn write(&self, to: &mut Writer) {
@@ -305,6 +310,44 @@ impl Wire for String {
 
     fn write(&self, to: &mut Writer) {
         to.text(Some(self));
+    }
+}
+
+/// A string that is decoded as a slice of its message, and so keeps all of that alive.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Text(Bytes);
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Self(Bytes::from(text))
+    }
+}
+
+impl Deref for Text {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default() // it is always valid
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&**self, f)
+    }
+}
+
+impl Wire for Option<Text> {
+    fn read(from: &mut Reader) -> Result<Self, Malformed> {
+        let Some(bytes) = from.text()? else { return Ok(None) };
+        if let Cow::Owned(repaired) = String::from_utf8_lossy(&bytes) {
+            return Ok(Some(Text::from(repaired)));
+        }
+        Ok(Some(Text(bytes)))
+    }
+
+    fn write(&self, to: &mut Writer) {
+        to.text(self.as_deref());
     }
 }
 
@@ -454,4 +497,22 @@ macro_rules! structures {
     };
     (@has $wire:ident) => { true };
     (@has $wire:ident $versions:expr) => { ($versions).contains(&$wire.version) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_read_like_a_string_and_a_valid_one_is_not_copied() {
+        let reader = |bytes: &'static [u8]| Reader::new(Bytes::from_static(bytes), 0, false);
+        let cases: [&'static [u8]; 4] = [b"\0\x02ok", b"\0\x02\xffk", b"\0\0", b"\xff\xff"];
+        for bytes in cases {
+            let text = Option::<Text>::read(&mut reader(bytes)).expect("well-formed");
+            let string = Option::<String>::read(&mut reader(bytes)).expect("well-formed");
+            assert_eq!(text.as_deref(), string.as_deref());
+        }
+        let valid = Option::<Text>::read(&mut reader(cases[0])).expect("well-formed");
+        assert_eq!(valid.expect("not null").as_ptr(), cases[0][2..].as_ptr());
+    }
 }

@@ -158,7 +158,7 @@ impl Link {
         let partitions = vec![CommitPartition {
             partition_index: place.1,
             committed_offset: offset,
-            committed_metadata: Some(commit.to_string()),
+            committed_metadata: Some(commit.to_string().into()),
             ..Default::default()
         }];
         let request = OffsetCommitRequest {

@@ -1,6 +1,6 @@
 //! The offsets of groups.
 
-use crate::Code;
+use crate::{Code, wire::Text};
 
 structures! {
     OffsetCommitRequest {
@@ -16,7 +16,7 @@ structures! {
         partition_index: i32,
         committed_offset: i64,
         committed_leader_epoch: i32 [6..] = -1,
-        committed_metadata: Option<String>,
+        committed_metadata: Option<Text>,
     }
     OffsetCommitResponse { throttle_time_ms: i32 [3..], topics: Vec<TopicCodes>, }
     TopicCodes { name: String, partitions: Vec<PartitionCode>, }

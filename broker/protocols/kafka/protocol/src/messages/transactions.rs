@@ -1,7 +1,7 @@
 //! Transactions.
 
 use super::*;
-use crate::Code;
+use crate::{Code, wire::Text};
 
 structures! {
     AddPartitionsToTxnRequest {
@@ -36,7 +36,7 @@ structures! {
         partition_index: i32,
         committed_offset: i64,
         committed_leader_epoch: i32 [2..] = -1,
-        committed_metadata: Option<String>,
+        committed_metadata: Option<Text>,
     }
     TxnOffsetCommitResponse { throttle_time_ms: i32, topics: Vec<TopicCodes>, }
 

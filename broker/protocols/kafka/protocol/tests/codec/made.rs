@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use geminga_kafka_protocol::{
     Code,
-    wire::{Nullable, Records},
+    wire::{Nullable, Records, Text},
 };
 
 /// SplitMix64.
@@ -60,6 +60,7 @@ leaves! {
     u128: |rng| u128::from(rng.bits()) << 64 | u128::from(rng.bits()),
     Code: |rng| Code(rng.bits() as i16),
     String: |rng| rng.word(),
+    Text: |rng| rng.word().into(),
     Bytes: |rng| rng.word().into(),
     Records: |rng| Records(Some(Bytes::from(rng.word())).into_iter().filter(|bytes| !bytes.is_empty()).collect()),
 }
