@@ -9,6 +9,7 @@ mod throttle;
 use std::{ops::Range, sync::Arc};
 
 use geminga_proto::ids::Offset;
+use smallvec::SmallVec;
 
 pub(crate) use self::{
     catch_up::{Begun, CatchUpCache, Fetching, LogKey, ReadAhead, ReadNote, Reservation, Source},
@@ -82,13 +83,13 @@ impl Quota {
 pub(crate) struct Collected {
     /// None of them is empty.
     runs: Vec<RunSlice>,
-    pub(crate) tail: Vec<Arc<StoredBatch>>,
+    pub(crate) tail: SmallVec<Arc<StoredBatch>, 2>,
     pub(crate) quota: Quota,
 }
 
 impl Collected {
     pub(crate) fn new(quota: Quota) -> Self {
-        Self { runs: Vec::new(), tail: Vec::new(), quota }
+        Self { runs: Vec::new(), tail: SmallVec::new(), quota }
     }
 
     /// Takes batches from the next offset on; false if one did not fit.
