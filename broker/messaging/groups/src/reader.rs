@@ -105,6 +105,8 @@ pub struct ReadBatch<B> {
 pub enum ReadOutcome<B> {
     /// With the offset for the next read.
     Batches(Vec<ReadBatch<B>>, Offset),
+    /// The next read begins at its end.
+    One(ReadBatch<B>),
     /// Nothing was converted: the next batch needs a [charge](ReadableSegment::await_charge) of this many bytes.
     NeedsCharge(u64),
 }
@@ -528,7 +530,7 @@ impl ReadableSegment<'_> {
                 if let Some(batch) = format.encode_run(&run) {
                     let (base, end) = (run.offsets().start, run.offsets().end);
                     let read = ReadBatch { base, end, batch, is_stored: true, charge: None };
-                    return Ok(ReadOutcome::Batches(vec![read], end));
+                    return Ok(ReadOutcome::One(read));
                 }
                 run.into_batches().map_err(|error| storage_errors::of_read(&error))?
             }

@@ -220,6 +220,10 @@ impl Fetch<'_> {
                     Ok(ReadOutcome::Batches(batches, next)) => {
                         self.take(n, (batches, next), held, bytes_max)
                     }
+                    Ok(ReadOutcome::One(batch)) => {
+                        let next = batch.end;
+                        self.take(n, ([batch], next), held, bytes_max);
+                    }
                     Ok(ReadOutcome::NeedsCharge(bytes))
                         if self.bytes == 0 && matches!(wait, ChargeWait::Allowed) =>
                     {
@@ -245,7 +249,7 @@ impl Fetch<'_> {
     fn take(
         &mut self,
         n: usize,
-        (batches, next): (Vec<ReadBatch<ClientBatch>>, Offset),
+        (batches, next): (impl IntoIterator<Item = ReadBatch<ClientBatch>>, Offset),
         held: Option<Permit>,
         bytes_max: usize,
     ) {
