@@ -1,6 +1,6 @@
 //! Stored batches in Kafka's format.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use geminga_groups::{ClientBatchFormat, PlainRun, ReadBatch};
 use geminga_proto::{records::Damaged, v1::PayloadFormat};
 use geminga_records::{
@@ -8,11 +8,15 @@ use geminga_records::{
     kafka::{Served, abort_marker, as_kafka, write_run},
 };
 use geminga_runtime::disk::Buffers;
+use parking_lot::Mutex;
 
 use crate::metrics::KafkaMetrics;
 
 /// A run is copied if its batches are smaller than this on average. Larger ones are cheaper as pieces of their own.
 const COPIED_BELOW_BYTES: usize = 32 << 10;
+/// A buffer that small runs share. Its unused end is not charged: that is less than one such run, except in a Fetch's last buffer.
+const SHARED_BYTES: usize = 32 << 10;
+const SMALL_RUN_BYTES_MAX: usize = SHARED_BYTES / 8;
 
 pub(super) struct KafkaFormat<'a> {
     pub(super) metrics: &'a KafkaMetrics,
@@ -20,6 +24,8 @@ pub(super) struct KafkaFormat<'a> {
     pub(super) has_markers: bool,
     /// Without them no run is copied.
     pub(super) buffers: Option<&'a Buffers>,
+    /// The free part of the buffer for small runs. Without it each gets its own.
+    pub(super) shared: Option<Mutex<BytesMut>>,
 }
 
 /// Records that an answer takes whole or not at all.
@@ -61,7 +67,13 @@ impl ClientBatchFormat for KafkaFormat<'_> {
         if run.format() != PayloadFormat::KafkaV2 || bytes >= run.count() * COPIED_BELOW_BYTES {
             return None;
         }
-        let mut buffer = self.buffers?.take(bytes);
+        let buffers = self.buffers?;
+        if let Some(shared) = self.shared.as_ref().filter(|_| bytes <= SMALL_RUN_BYTES_MAX) {
+            let mut part = take_part(&mut shared.lock(), bytes);
+            let messages = write_run(run.payloads(), &mut part)?;
+            return Some(ClientBatch::Run { bytes: part.freeze(), messages });
+        }
+        let mut buffer = buffers.take(bytes);
         let messages = write_run(run.payloads(), &mut buffer)?;
         Some(ClientBatch::Run { bytes: buffer.freeze(), messages })
     }
@@ -77,6 +89,14 @@ impl ClientBatchFormat for KafkaFormat<'_> {
     fn size(&self, batch: &ClientBatch) -> (u32, usize) {
         (batch.messages(), batch.bytes())
     }
+}
+
+fn take_part(free: &mut BytesMut, bytes: usize) -> BytesMut {
+    if free.capacity() < bytes {
+        *free = BytesMut::with_capacity(SHARED_BYTES);
+    }
+    free.resize(bytes, 0);
+    free.split()
 }
 
 /// The pieces of a batch in an answer. They keep its charge until they are written.

@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::BytesMut;
 use geminga_groups::Isolation;
 use geminga_kafka_protocol::{
     Code, RequestHeader,
@@ -93,6 +94,8 @@ struct Fetch<'a> {
     /// Nothing is gained by waiting: something has failed or did not fit, or the time is up.
     is_due: bool,
     held: Vec<Permit>,
+    /// The free part of the buffer for small runs, between two rounds of reads.
+    shared: BytesMut,
 }
 
 #[boxed]
@@ -129,6 +132,7 @@ pub(super) async fn fetch(
         answers: BTreeMap::new(),
         bytes: 0,
         held: Vec::new(),
+        shared: BytesMut::new(),
     };
     let mut has_waited = false;
     loop {

@@ -227,7 +227,7 @@ async fn fill(
 ) -> Result<(FetchedPartition, u64), Failure> {
     let (records, metrics) = (&mut fetched.records.0, &client.kafka.metrics);
     // A run has no aborted records.
-    let format = KafkaFormat { metrics, has_markers: false, buffers: None };
+    let format = KafkaFormat { metrics, has_markers: false, buffers: None, shared: None };
     // Decoded records are in one piece.
     let mut sent = records.pop().unwrap_or_default();
     let (mut messages, mut taken) = (Batch::count_all(sent.clone()), 0);
