@@ -212,13 +212,16 @@ impl Fetch<'_> {
                 responses.push(FetchedTopic { topic: named.topic.clone(), partitions });
             }
         } else {
+            let mut count = answers.len();
             for ((name, _), answer) in answers {
                 match responses.last_mut().filter(|last| last.topic == *name) {
                     Some(last) => last.partitions.push(answer.fetched),
-                    None => responses.push(FetchedTopic {
-                        topic: name.to_string(),
-                        partitions: vec![answer.fetched],
-                    }),
+                    None => {
+                        // Only the first topic, which is mostly the only one, gets space for all.
+                        let mut partitions = Vec::with_capacity(std::mem::replace(&mut count, 1));
+                        partitions.push(answer.fetched);
+                        responses.push(FetchedTopic { topic: name.to_string(), partitions });
+                    }
                 }
             }
         }

@@ -15,6 +15,8 @@ use super::READ_UNCOMMITTED;
 
 /// The memory of a partition with its wait, and of a topic without its name.
 const ITEM_BYTES: usize = 1_024;
+/// A list of answered partitions with space for at most this many is used again.
+const ANSWERED_KEPT: usize = 256;
 
 /// A topic, as the client names it, and a partition.
 pub(super) type Key = (Arc<str>, i32);
@@ -96,10 +98,13 @@ impl Partitions {
         {
             self.wake_all();
         }
-        for key in changed {
+        for key in changed.drain(..) {
             if !self.is_at_end(&key) {
                 self.wake(key);
             }
+        }
+        if changed.capacity() <= ANSWERED_KEPT {
+            self.answered = changed;
         }
         removed
     }
