@@ -129,7 +129,7 @@ impl From<Refusal> for ReadFailure {
 pub struct ReadableTopic<'a> {
     pub(crate) groups: &'a ConsumerGroups,
     pub(crate) session: &'a Session,
-    topic: Topic,
+    topic: Arc<Topic>,
 }
 
 /// Reads one segment of such a topic that this broker owns.
@@ -162,7 +162,10 @@ impl ConsumerGroups {
         highest: u32,
     ) -> Result<ReadableTopic<'a>, Refusal> {
         session.counted(self.check_read(session, name))?;
-        let topic = session.counted(self.core.find_topic(session, name, highest).await)?;
+        let topic = match self.core.metadata_cache.topic_named(name) {
+            Some(cached) if (highest as usize) < cached.segments.len() => cached,
+            _ => Arc::new(session.counted(self.core.find_topic(session, name, highest).await)?),
+        };
         Ok(ReadableTopic { groups: self, session, topic })
     }
 
