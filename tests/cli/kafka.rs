@@ -6,10 +6,9 @@ use std::{
     path::Path,
 };
 
-use bytes::BufMut;
-
 use crate::{
     harness::{Standalone, TIMEOUT, geminga, text},
+    many_partitions::{PARTITIONS, batch, begin_fetch, commit, produce, receive},
     work::{ALLOCATIONS, POLLS, metric},
 };
 
@@ -87,57 +86,16 @@ fn wrong_settings_are_refused_with_their_name_and_what_is_expected() {
     }
 }
 
-const PARTITIONS: i32 = 100;
-
-/// One record of an idempotent producer.
-fn batch(sequence: i32) -> Vec<u8> {
-    let mut checked: Vec<u8> = vec![0; 22]; // attributes, last offset and timestamps
-    checked.put_i64(7);
-    checked.put_i16(0);
-    checked.put_i32(sequence);
-    checked.put_i32(1);
-    checked.put_slice(&[14, 0, 0, 0, 1, 2, b'v', 0]);
-    let mut batch: Vec<u8> = vec![0; 8];
-    batch.put_u32(checked.len() as u32 + 9);
-    batch.put_i32(-1);
-    batch.put_u8(2);
-    batch.put_u32(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &checked) as u32);
-    [batch, checked].concat()
-}
-
-/// Stores a batch in each partition of the topic `t`, with one request.
-fn produce(stream: &mut TcpStream, sequence: i32) {
-    // Produce, version 3, correlation id 7, no client id, no transactional id, all acks.
-    let mut request: Vec<u8> = vec![0, 0, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
-    request.put_i32(30_000);
-    request.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
-    request.put_i32(PARTITIONS);
-    let batch = batch(sequence);
-    for index in 0..PARTITIONS {
-        request.put_i32(index);
-        request.put_u32(batch.len() as u32);
-        request.put_slice(&batch);
-    }
-    send(stream, &request);
-    let mut answer: Vec<u8> = vec![0; 19 + 22 * PARTITIONS as usize + 4];
-    stream.read_exact(&mut answer).expect("an answer");
-    for (index, partition) in (0..PARTITIONS).zip(answer[19..].chunks(22)) {
-        let mut expected = index.to_be_bytes().to_vec();
-        expected.put_i16(0);
-        expected.put_i64(i64::from(sequence));
-        assert_eq!(partition[..14], expected[..], "its index, no error, and its offset");
-    }
-}
-
 #[test]
 fn a_batch_among_a_hundred_takes_12_allocations_and_no_task_poll_or_global_lock_of_its_own() {
     const LOCKS: &str = "geminga_process_global_locks_total";
     const REQUESTS: i32 = 40;
     let data = tempfile::tempdir().expect("a temporary directory");
     let (server, mut stream) = with_topic(data.path());
-    (0..10).for_each(|sequence| produce(&mut stream, sequence));
+    let all: Vec<i32> = (0..PARTITIONS).collect();
+    (0..10).for_each(|sequence| produce(&mut stream, &all, sequence));
     let (first, before) = (server.metrics(), server.metrics());
-    (10..10 + REQUESTS).for_each(|sequence| produce(&mut stream, sequence));
+    (10..10 + REQUESTS).for_each(|sequence| produce(&mut stream, &all, sequence));
     let after = server.metrics();
     for (name, most) in [(POLLS, 0.9), (ALLOCATIONS, 12.0), (LOCKS, 0.9)] {
         let of_a_scrape = metric(&before, name) - metric(&first, name);
@@ -146,38 +104,6 @@ fn a_batch_among_a_hundred_takes_12_allocations_and_no_task_poll_or_global_lock_
         println!("{name}: {count:.2}");
         assert!(count <= most, "{name}: {count:.2} for each batch");
     }
-}
-
-/// Commits this offset of the group `g` for each partition of the topic `t`, with metadata as franz-go does. Returns whether all are stored.
-fn commit(stream: &mut TcpStream, offset: i32) -> bool {
-    // OffsetCommit, version 2, correlation id 7, no client id, the group, no generation, no member.
-    let mut request: Vec<u8> = vec![0, 8, 0, 2, 0, 0, 0, 7, 0xff, 0xff, 0, 1, b'g'];
-    request.put_i32(-1);
-    request.put_i16(0);
-    request.put_i64(-1);
-    request.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
-    request.put_i32(PARTITIONS);
-    for index in 0..PARTITIONS {
-        request.put_i32(index);
-        request.put_i64(offset.into());
-        request.put_slice(b"\0\x06member");
-    }
-    send(stream, &request);
-    receive(stream)[15..].chunks(6).all(|partition| partition[4..] == [0, 0])
-}
-
-fn send(stream: &mut TcpStream, request: &[u8]) {
-    let length = (request.len() as u32).to_be_bytes();
-    stream.write_all(&[&length[..], request].concat()).expect("writable");
-}
-
-/// The next answer, from its correlation id on.
-fn receive(stream: &mut TcpStream) -> Vec<u8> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("an answer");
-    let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut answer).expect("an answer");
-    answer
 }
 
 /// A standalone whose topic `t` has 100 partitions, and a connection to it.
@@ -206,7 +132,8 @@ fn a_commit_of_a_hundred_offsets_takes_1000_allocations() {
     const COMMITS: i32 = 40;
     let data = tempfile::tempdir().expect("a temporary directory");
     let (server, mut stream) = with_topic(data.path());
-    (0..10 + COMMITS).for_each(|sequence| produce(&mut stream, sequence));
+    let all: Vec<i32> = (0..PARTITIONS).collect();
+    (0..10 + COMMITS).for_each(|sequence| produce(&mut stream, &all, sequence));
     // The first commits find the coordinator loading, and create the subscription.
     let began = tokio::time::Instant::now();
     while !commit(&mut stream, 0) {
@@ -221,33 +148,17 @@ fn a_commit_of_a_hundred_offsets_takes_1000_allocations() {
     assert!(count > 0.0 && count <= 1_000.0, "{count:.0} allocations for each commit");
 }
 
-/// Sends a Fetch without a session for all partitions of the topic `t`, which waits until each has a batch at this offset.
-fn begin_fetch(stream: &mut TcpStream, offset: i32) {
-    // Fetch, version 4, correlation id 7, no client id, no replica.
-    let mut request: Vec<u8> = vec![0, 1, 0, 4, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
-    request.put_i32(30_000);
-    request.put_i32(PARTITIONS * batch(0).len() as i32);
-    request.put_i32(50 << 20);
-    request.put_slice(&[0, 0, 0, 0, 1, 0, 1, b't']);
-    request.put_i32(PARTITIONS);
-    for index in 0..PARTITIONS {
-        request.put_i32(index);
-        request.put_i64(offset.into());
-        request.put_i32(1 << 20);
-    }
-    send(stream, &request);
-}
-
 #[test]
 fn a_batch_among_a_hundred_takes_20_allocations_from_its_produce_to_its_fetch() {
     const REQUESTS: i32 = 40;
     let data = tempfile::tempdir().expect("a temporary directory");
     let (server, mut producer) = with_topic(data.path());
+    let all: Vec<i32> = (0..PARTITIONS).collect();
     let mut consumer = connect(&server);
-    produce(&mut producer, 0);
+    produce(&mut producer, &all, 0);
     let mut carry = |sequence: i32| {
-        begin_fetch(&mut consumer, sequence);
-        produce(&mut producer, sequence);
+        begin_fetch(&mut consumer, &all, sequence);
+        produce(&mut producer, &all, sequence);
         let bytes = receive(&mut consumer).len();
         assert!(bytes > PARTITIONS as usize * batch(0).len(), "an answer of {bytes} bytes");
     };

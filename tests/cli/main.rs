@@ -18,6 +18,7 @@ mod hints;
 mod history;
 mod kafka;
 mod loads;
+mod many_partitions;
 mod mirrors;
 mod misuse;
 mod policies;

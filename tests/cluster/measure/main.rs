@@ -1,5 +1,5 @@
 //! The measurements of docs/reference/performance.md that need real processes: `cargo measure NAME`. It prints them, and asserts
-//! nothing about speed, except that the retries of `overload` are on time. `backlog` asserts its counts.
+//! nothing about speed, except that the retries of `overload` are on time. `backlog` and `kafka_allocations` assert their counts.
 
 #![allow(clippy::print_stdout, reason = "the printed measurements are its result")]
 #![allow(
@@ -11,6 +11,7 @@ mod access;
 mod backlog;
 mod backups;
 mod counts;
+mod kafka_allocations;
 mod least_squares;
 mod overload;
 mod pauses;
