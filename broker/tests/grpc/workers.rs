@@ -10,11 +10,11 @@ use geminga_proto::{
     reason::Reason,
     repeats::Repeats,
     v1::{
-        Accept, Delivery, ExplainRequest, Flow, HeldJobs, Leave, Message, OffsetRange, OpenWork,
-        Release, RetryPolicy, SegmentSettle, SendRequest, Settle, SettleOutcomes,
-        SubscriptionSettings, SubscriptionStart, SubscriptionType, WorkFrame, WorkReply,
-        messages_client::MessagesClient, settle::Verb, work_frame::Frame, work_reply::Reply,
-        workers_client::WorkersClient,
+        Accept, Delivery, ExplainRequest, Feed, Flow, HeldJobs, Leave, Message, OffsetRange,
+        OpenConsume, OpenWork, Release, RetryPolicy, Route, SegmentSettle, SendRequest, Settle,
+        SettleOutcomes, SubscriptionSettings, SubscriptionStart, SubscriptionType, WorkFrame,
+        WorkReply, messages_client::MessagesClient, settle::Verb, work_frame::Frame,
+        work_reply::Reply, workers_client::WorkersClient,
     },
 };
 use tokio::{
@@ -26,7 +26,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     access,
-    harness::{Client, Cluster, Pair, TIMEOUT, eventually, fact, refused},
+    harness::{Client, Cluster, Pair, TIMEOUT, eventually, fact, open_consume, refused},
     newer::kill_and_hold_level,
     types::sizes,
 };
@@ -514,6 +514,72 @@ async fn a_worker_beyond_the_floating_ones_consumes_only_its_home_until_one_of_t
     assert_eq!(last.start().await.id.segment, 0);
     workers[0].send(Frame::Leave(Leave {})).await;
     assert_eq!(last.start().await.id.segment, 1);
+}
+
+fn stream_named(name: &str, segment: u32) -> OpenConsume {
+    let (consumer_name, settings) = (name.to_owned(), shared(1).settings);
+    let route = Route::Relay.into();
+    OpenConsume { consumer_name, segment, settings, route, ..open_consume(TOPIC, "s") }
+}
+
+#[tokio::test]
+async fn a_feed_that_yields_leaves_the_stream_of_its_name_alone() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, 1).await;
+    let mut stream = client.open_consumer(stream_named("n", 0)).await.expect("opened");
+    let feed = Some(Feed { instance: 1, stream_number: 1, yields: true, ..Feed::default() });
+    let late = client.open_consumer(OpenConsume { feed, ..stream_named("n", 0) }).await;
+    assert_eq!(refused(late), Reason::ConsumerExists);
+    stream.round_trip().await;
+}
+
+#[tokio::test]
+async fn a_late_feed_replaces_the_stream_of_its_name_only_when_its_worker_asks_for_a_job() {
+    // The last worker stays on segment 0 until the first one leaves, so its other feeds are late.
+    const SEGMENTS: u32 = 25;
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client.topic(TOPIC, SEGMENTS).await;
+    let mut workers = Vec::new();
+    for number in 1..=17 {
+        let instance = u64::from(number * SEGMENTS);
+        let open = OpenWork { consumer_name: format!("w{number}"), ..shared(instance) };
+        workers.push(Worker::open(&client, open).await.expect("opened"));
+        for worker in &workers {
+            worker.send(Frame::Flow(free(0))).await;
+        }
+    }
+    let mut stream = client.open_consumer(stream_named("w17", 1)).await.expect("opened");
+    workers[0].send(Frame::Leave(Leave {})).await;
+    let explain = ExplainRequest { topic: TOPIC.into(), subscription: "s".into(), segment: None };
+    eventually("the last worker is on all segments", || async {
+        let explained = client.subscriber().explain(explain.clone()).await.expect("explained");
+        let segments = explained.into_inner().segments;
+        segments.iter().all(|segment| segment.consumers.iter().any(|it| it.name == "w17"))
+    })
+    .await;
+    stream.round_trip().await;
+    workers[16].send(Frame::Flow(free(1))).await;
+    assert_eq!(refused(stream.reply().await), Reason::ConsumerReplaced);
+}
+
+#[tokio::test]
+async fn a_new_worker_replaces_the_earlier_streams_of_its_name_at_both_brokers() {
+    let pair = Pair::start(|_| {}).await;
+    let client = pair.cluster.client().await;
+    client.topic(TOPIC, 16).await;
+    let mut streams = Vec::new();
+    for segment in 0..16 {
+        streams.push(client.open_consumer(stream_named("n", segment)).await.expect("opened"));
+    }
+    let open = OpenWork { consumer_name: "n".into(), ..shared(1) };
+    let worker = Worker::open(&client, open).await.expect("opened");
+    // For the segments that were slower than the answer.
+    worker.send(Frame::Flow(free(1))).await;
+    for stream in &mut streams {
+        assert_eq!(refused(stream.reply().await), Reason::ConsumerReplaced);
+    }
 }
 
 #[tokio::test]

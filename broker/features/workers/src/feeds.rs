@@ -46,6 +46,8 @@ struct Feed {
     /// The stream is replaced as soon as its settles are answered.
     is_old: bool,
     has_opened: bool,
+    /// Its present attempt to open replaces a stream that had the worker's name before the worker.
+    is_replacing: bool,
     /// That of its stream's owner.
     feature_level: u32,
     /// The attempts to open it.
@@ -64,6 +66,8 @@ pub(super) struct Feeds {
     /// The segment whose owner decides whether the worker consumes the others too.
     home: usize,
     is_floating: bool,
+    /// The worker's open frame is answered.
+    is_answered: bool,
     /// The first answer to an open frame.
     pub opened: Option<ConsumeOpened>,
     pub last_refusal: Option<Refusal>,
@@ -85,6 +89,7 @@ impl Feeds {
             woken,
             home,
             is_floating: false,
+            is_answered: false,
             opened: None,
             last_refusal: None,
         }
@@ -99,6 +104,7 @@ impl Feeds {
                 backoff: Backoff::new(Duration::from_millis(50), PAUSE_MAX),
                 is_old: false,
                 has_opened: false,
+                is_replacing: false,
                 feature_level: 0,
                 opens: 0,
                 failed_for: None,
@@ -123,6 +129,11 @@ impl Feeds {
         self.all.iter().any(|feed| matches!(feed.link, Link::Opening(_)))
     }
 
+    /// The answer to the worker's open frame waits for such a feed, which could otherwise replace the client's next stream (WK7).
+    pub(super) fn is_any_replacing(&self) -> bool {
+        self.all.iter().any(|feed| feed.is_replacing && matches!(feed.link, Link::Opening(_)))
+    }
+
     /// The refusal of a segment that another consumer has.
     pub(super) fn rival(&self) -> Option<&Refusal> {
         let mut refusals = self.all.iter().filter_map(|feed| feed.failed_for.as_ref());
@@ -130,7 +141,8 @@ impl Feeds {
     }
 
     /// No later stream creates the subscription, which may have been deleted by then.
-    pub(super) fn stop_creating(&mut self) {
+    pub(super) fn on_answered(&mut self) {
+        self.is_answered = true;
         self.template.create_at = None;
     }
 
@@ -184,6 +196,7 @@ impl Feeds {
         if let Some(fields) = &mut open.feed {
             fields.stream_number = feed_stream_number(fields.stream_number, feed.opens);
             fields.stalled = worker.is_stalled();
+            fields.yields = !feed.is_replacing && !worker.has_asked();
         }
         if segment == self.home {
             open.set_home(if feed.has_opened && !self.is_floating {
@@ -244,6 +257,7 @@ impl Feeds {
         let (stream, opened) = opening?;
         let feed = &mut self.all[segment];
         (feed.link, feed.is_old, feed.has_opened) = (Link::Open(stream), false, true);
+        feed.is_replacing = false;
         feed.feature_level = opened.feature_level;
         feed.failed_for.take_if(|refusal| refusal.reason == Reason::ConsumerExists);
         if let Some(Ok(policy)) = opened.settings.as_ref().map(dispatchers::policy) {
@@ -275,8 +289,12 @@ impl Feeds {
         refusal: Refusal,
         worker: &mut Worker,
     ) -> Result<(), Refusal> {
+        let has_yielded = refusal.reason == Reason::ConsumerExists
+            && refusal.fact("consumer") == Some(self.template.consumer_name.as_str());
+        // Before the answer, a stream with the worker's name cannot be its successor.
+        self.all[segment].is_replacing = has_yielded && !self.is_answered;
         match refusal.reason {
-            _ if !is_wanted(segment, worker) => {}
+            _ if has_yielded || !is_wanted(segment, worker) => {}
             // The first segment decides between rivals, and the loser leaves the others.
             Reason::ConsumerExists if segment == 0 || !self.is_floating => return Err(refusal),
             // A segment that cannot be read must not stop the others.

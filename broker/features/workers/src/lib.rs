@@ -185,7 +185,7 @@ fn feed_frame(open: &OpenWork) -> OpenConsume {
         temporary: open.temporary,
         resumes: stream_number > 1,
         feature_level: FEATURE_LEVEL,
-        feed: Some(Feed { instance, stream_number, serial, stalled: false }),
+        feed: Some(Feed { instance, stream_number, serial, ..Feed::default() }),
         ..OpenConsume::default()
     }
 }

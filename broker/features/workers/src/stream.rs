@@ -276,7 +276,9 @@ impl<'a> WorkStream<'a> {
             return Ok(());
         }
         self.feeds.send(&mut self.worker);
-        if self.feeds.is_any_opening() && self.worker.now_ms < OPENING_MS {
+        if self.feeds.is_any_replacing()
+            || (self.feeds.is_any_opening() && self.worker.now_ms < OPENING_MS)
+        {
             return Ok(());
         }
         if let Some(refusal) = self.feeds.rival() {
@@ -288,7 +290,7 @@ impl<'a> WorkStream<'a> {
         if let Some(ConsumeOpened { settings, queue, warning, .. }) = self.feeds.opened.take() {
             self.push(Reply::Opened(WorkOpened { settings, queue, warning }), 0);
             self.is_opened = true;
-            self.feeds.stop_creating();
+            self.feeds.on_answered();
         } else if self.worker.now_ms >= 2 * OPENING_MS
             && let Some(refusal) = self.feeds.last_refusal.take()
         {

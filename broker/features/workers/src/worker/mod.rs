@@ -297,6 +297,11 @@ impl Worker {
         self.last_number == 0 && self.table.unsettled() == 0
     }
 
+    /// Until then its client may replace it by consume streams (WK7).
+    pub(super) fn has_asked(&self) -> bool {
+        self.free > 0 || !self.is_unused()
+    }
+
     /// Applies the subscription's settings, which an owner reports when a feed opens.
     pub(super) fn on_settings(&mut self, policy: DeliveryPolicy) {
         self.is_by_key = policy.kind == DispatchKind::KeyShared;

@@ -170,6 +170,9 @@ impl DispatcherTask {
     ) -> Result<ConsumeOpened, Refusal> {
         self.refuse_beside_external()?;
         self.check_isolation(true)?;
+        if self.must_yield(spec) {
+            return Err(taken(&spec.name));
+        }
         if let Some(others) = self.members.excluding(&self.dispatcher, spec) {
             let message = format!("subscription {} has {others}", self.name);
             return Err(Refusal::new(Reason::ConsumerExists, message));
@@ -188,13 +191,18 @@ impl DispatcherTask {
         }
         let attached = self.members.attach(&mut self.dispatcher, consumer, spec, &claims, limits);
         attached.map_err(|refused| match refused {
-            AttachRefused::Taken(by) => {
-                let message = format!("the subscription is consumed by {by:?}");
-                Refusal::new(Reason::ConsumerExists, message).with("consumer", by)
-            }
+            AttachRefused::Taken(by) => taken(&by),
             AttachRefused::TooMany(_) => self.too_many_consumers(),
             AttachRefused::Outdated => outdated(),
         })
+    }
+
+    /// Whether this is the feed of an unused worker, and the stream with its name may be that worker's successor (WK7).
+    fn must_yield(&self, spec: &ConsumerSpec) -> bool {
+        spec.feed.is_some_and(|feed| feed.yields)
+            && crate::consumers::replaced_in(spec, &self.dispatcher)
+                .and_then(|earlier| self.members.get(&earlier))
+                .is_some_and(|member| !member.is_feed)
     }
 
     /// Consumers that stayed on their home segment replace floating consumers that are gone.
@@ -273,6 +281,11 @@ impl DispatcherTask {
             self.answer(to, Err(why.clone()));
         }
     }
+}
+
+fn taken(by: &str) -> Refusal {
+    let message = format!("the subscription is consumed by {by:?}");
+    Refusal::new(Reason::ConsumerExists, message).with("consumer", by)
 }
 
 fn outdated() -> Refusal {
