@@ -13,13 +13,18 @@ const ALL: &str = "all";
 
 /// The terminated ones of a topic with this many segments.
 pub(crate) fn terminated_in(attributes: &KafkaTopic, segments: u32) -> BTreeSet<u32> {
-    numbers(attributes, segments).collect()
+    match annotation(attributes) {
+        ALL => (0..segments).collect(),
+        listed => numbers(listed).collect(),
+    }
 }
 
-fn numbers(attributes: &KafkaTopic, segments: u32) -> impl Iterator<Item = u32> {
-    let listed = attributes.annotations.get(ANNOTATION).map_or("", String::as_str);
-    let all = if listed == ALL { 0..segments } else { 0..0 };
-    all.chain(listed.split(',').filter_map(|number| number.parse().ok()))
+fn annotation(attributes: &KafkaTopic) -> &str {
+    attributes.annotations.get(ANNOTATION).map_or("", String::as_str)
+}
+
+fn numbers(listed: &str) -> impl Iterator<Item = u32> {
+    listed.split(',').filter_map(|number| number.parse().ok())
 }
 
 impl Topic {
@@ -29,7 +34,10 @@ impl Topic {
 
     #[must_use]
     pub fn is_terminated(&self, segment: u32) -> bool {
-        numbers(&self.kafka, self.segments.len() as u32).any(|number| number == segment)
+        match annotation(&self.kafka) {
+            ALL => (segment as usize) < self.segments.len(),
+            listed => numbers(listed).any(|number| number == segment),
+        }
     }
 
     /// Marks one segment, or all.
