@@ -14,7 +14,7 @@ use crate::metrics::KafkaMetrics;
 
 /// A run is copied if its batches are smaller than this on average. Larger ones are cheaper as pieces of their own.
 const COPIED_BELOW_BYTES: usize = 32 << 10;
-/// A buffer that small runs share. Its unused end is not charged: that is less than one such run, except in a Fetch's last buffer.
+/// The largest buffer that small runs share. Its unused end is not charged: that is less than one such run, except in a Fetch's last buffer.
 const SHARED_BYTES: usize = 32 << 10;
 const SMALL_RUN_BYTES_MAX: usize = SHARED_BYTES / 8;
 
@@ -26,6 +26,8 @@ pub(super) struct KafkaFormat<'a> {
     pub(super) buffers: Option<&'a Buffers>,
     /// The free part of the buffer for small runs. Without it each gets its own.
     pub(super) shared: Option<Mutex<BytesMut>>,
+    /// The number of partitions whose runs share it.
+    pub(super) partitions: usize,
 }
 
 /// Records that an answer takes whole or not at all.
@@ -69,7 +71,7 @@ impl ClientBatchFormat for KafkaFormat<'_> {
         }
         let buffers = self.buffers?;
         if let Some(shared) = self.shared.as_ref().filter(|_| bytes <= SMALL_RUN_BYTES_MAX) {
-            let mut part = take_part(&mut shared.lock(), bytes);
+            let mut part = take_part(&mut shared.lock(), bytes, self.partitions);
             let messages = write_run(run.payloads(), &mut part)?;
             return Some(ClientBatch::Run { bytes: part.freeze(), messages });
         }
@@ -91,9 +93,10 @@ impl ClientBatchFormat for KafkaFormat<'_> {
     }
 }
 
-fn take_part(free: &mut BytesMut, bytes: usize) -> BytesMut {
+/// A new buffer has space for one such run of each partition, so a small answer keeps little memory.
+fn take_part(free: &mut BytesMut, bytes: usize, partitions: usize) -> BytesMut {
     if free.capacity() < bytes {
-        *free = BytesMut::with_capacity(SHARED_BYTES);
+        *free = BytesMut::with_capacity(bytes.saturating_mul(partitions).min(SHARED_BYTES));
     }
     free.resize(bytes, 0);
     free.split()
@@ -109,4 +112,18 @@ pub(super) fn pieces(read: ReadBatch<ClientBatch>) -> [Bytes; 2] {
         charge.attach(&mut rest);
     }
     [head, rest]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_buffer_has_space_for_one_run_of_each_partition_up_to_its_limit() {
+        for (partitions, left) in [(4_usize, 300_usize), (1_000, SHARED_BYTES - 100)] {
+            let mut free = BytesMut::new();
+            assert_eq!(take_part(&mut free, 100, partitions).len(), 100);
+            assert_eq!(free.capacity(), left);
+        }
+    }
 }

@@ -182,8 +182,8 @@ impl Fetch<'_> {
         let buffers = self.client.kafka.fetch_buffers.pool().filter(|_| !self.omits);
         let shared = (self.local.len() >= SHARING_PARTITIONS_MIN)
             .then(|| Mutex::new(std::mem::take(&mut self.shared)));
-        let metrics = &self.client.kafka.metrics;
-        let format = KafkaFormat { metrics, has_markers, buffers, shared };
+        let (metrics, partitions) = (&self.client.kafka.metrics, self.local.len());
+        let format = KafkaFormat { metrics, has_markers, buffers, shared, partitions };
         let has_more = |part: &LocalPart<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };

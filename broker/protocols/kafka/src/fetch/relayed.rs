@@ -227,7 +227,8 @@ async fn fill(
 ) -> Result<(FetchedPartition, u64), Failure> {
     let (records, metrics) = (&mut fetched.records.0, &client.kafka.metrics);
     // A run has no aborted records.
-    let format = KafkaFormat { metrics, has_markers: false, buffers: None, shared: None };
+    let format =
+        KafkaFormat { metrics, has_markers: false, buffers: None, shared: None, partitions: 0 };
     // Decoded records are in one piece.
     let mut sent = records.pop().unwrap_or_default();
     let (mut messages, mut taken) = (Batch::count_all(sent.clone()), 0);
