@@ -10,8 +10,18 @@ use crate::{BatchDelivery, DispatchBatch, DispatchKind, Dispatcher, DispatcherAc
 
 /// The maximum number of runs in one delivery, which must fit into a frame together with its payload.
 pub(super) const DELIVERY_RUNS_MAX: usize = 8_192;
+/// A list with space for more runs is not used again.
+const SPARE_RUNS_MAX: usize = 16;
 
 impl<B: DispatchBatch> Dispatcher<B> {
+    /// Takes back the list of a delivery's runs, so that the next delivery of ready messages needs no new one.
+    pub fn reuse_runs(&mut self, mut runs: Vec<(u64, u64)>) {
+        if runs.capacity() <= SPARE_RUNS_MAX {
+            runs.clear();
+            self.spare_runs = runs;
+        }
+    }
+
     /// The next delivery, or the next read that one needs.
     pub(super) fn dispatch(&mut self) -> Option<DispatcherAction<B>> {
         loop {
@@ -159,7 +169,9 @@ impl<B: DispatchBatch> Dispatcher<B> {
         }
         let consumer =
             self.chunks.taker_of(&batch, consumer, &self.tracker, &mut self.delivery_hold)?;
-        self.give(consumer, batch, runs.to_vec(), attempt)
+        let mut list = std::mem::take(&mut self.spare_runs);
+        list.extend_from_slice(&runs);
+        self.give(consumer, batch, list, attempt)
     }
 
     fn deliver_fresh(&mut self) -> Option<BatchDelivery<B>> {

@@ -129,6 +129,8 @@ pub struct Dispatcher<B> {
     delivery_hold: DeliveryHold,
     rate: RateThrottle,
     split_barrier: SplitBarrier,
+    /// See [`Self::reuse_runs`].
+    spare_runs: Vec<(u64, u64)>,
 }
 
 impl<B: DispatchBatch> Dispatcher<B> {
@@ -183,6 +185,7 @@ impl<B: DispatchBatch> Dispatcher<B> {
             delivery_hold: DeliveryHold::default(),
             rate: RateThrottle::default(),
             split_barrier: SplitBarrier::Absent,
+            spare_runs: Vec::new(),
         };
         let Self { tracker, effects, attempts, .. } = &mut dispatcher;
         tracker.reading.timed_mut().set_bytes_max(limits.read_ahead_bytes_max);

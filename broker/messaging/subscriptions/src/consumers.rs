@@ -257,9 +257,10 @@ impl<S: ConsumerStream> Consumers<S> {
                 || was_delivered
                 || dispatcher.consumers().has_suspected_poison(delivery));
         let handle = self.handle(consumer, attempt, dispatcher.seeks());
-        let (parts, runs) = (take(&mut delivery.batch.parts), take(&mut delivery.runs));
-        let whole =
-            parts.is_empty().then(|| delivery_of(&delivery.batch.stored, offset_ranges(runs)));
+        let parts = take(&mut delivery.batch.parts);
+        let whole = parts
+            .is_empty()
+            .then(|| delivery_of(&delivery.batch.stored, offset_ranges(take(&mut delivery.runs))));
         whole.into_iter().chain(parts).map(move |message| v1::Delivery {
             attempt,
             handle: handle.clone(),

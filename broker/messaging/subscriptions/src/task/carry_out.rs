@@ -125,6 +125,7 @@ impl DispatcherTask {
         let span = spans::deliver(traceparent, &self.segment, delivery.messages as u32);
         let isolation_ms = self.dispatcher.consumers().isolation_ms(&delivery);
         let messages = self.members.messages(&self.dispatcher, &mut delivery, was_delivered);
+        self.dispatcher.reuse_runs(std::mem::take(&mut delivery.runs));
         let mut jobs = delivery.jobs.map(|jobs| *jobs).unwrap_or_default();
         for mut message in messages {
             (message.suspect, message.isolation_ms) =

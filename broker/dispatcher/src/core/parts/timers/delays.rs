@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use geminga_proto::due_index::PAGE_OFFSETS;
+use smallvec::SmallVec;
 
 use super::{DelayTimers, TURN_MESSAGES};
 use crate::{
@@ -349,7 +350,7 @@ impl DelayTimers {
 
     /// Makes the waiting messages ready whose time has come. Returns the number of timers of delivery times among them.
     fn come_due<B: DispatchBatch>(&self, tracker: &mut DeliveryTracker<B>) -> u64 {
-        let (mut delayed, mut fired) = (Vec::new(), 0_u64);
+        let (mut delayed, mut fired) = (SmallVec::<u64, 32>::new(), 0_u64);
         while let Some((start, end, MessageState::Waiting { attempt, given, .. })) =
             tracker.offsets.first_due(tracker.terms.now())
         {

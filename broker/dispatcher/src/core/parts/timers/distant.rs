@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use geminga_proto::due_index::{BLOCK_OFFSETS, DueIndex, DuePage, PAGE_OFFSETS};
+use smallvec::SmallVec;
 
 use super::{DelayTimers, TURN_MESSAGES};
 use crate::{
@@ -65,7 +66,8 @@ impl DelayTimers {
         offsets: &OffsetStates,
     ) {
         let (index, near_ms) = (&self.index, terms.near_ms());
-        let mut blocks: Vec<u64> = outdated.into_iter().map(|at| at - at % BLOCK_OFFSETS).collect();
+        let mut blocks: SmallVec<u64, 32> =
+            outdated.into_iter().map(|at| at - at % BLOCK_OFFSETS).collect();
         blocks.sort_unstable();
         blocks.dedup();
         let is_near = |state: MessageState| match state {
