@@ -122,7 +122,9 @@ final class RateRows {
     private Load open(Cluster cluster, Keys keys, int rate, int seconds) throws Exception {
         long needed = 2L * Cluster.ZONES * rate * (Compare.LEAD + seconds) * Steady.VALUE_BYTES;
         FileStore disk = Files.getFileStore(Machine.WORK);
-        Machine.await((needed >> 20) + " MiB and a tenth of the disk are free", () -> disk.getUsableSpace() > needed + disk.getTotalSpace() / 10);
+        // As for a bookie, blocks that are kept for others are no part of the disk.
+        long size = disk.getTotalSpace() - disk.getUnallocatedSpace() + disk.getUsableSpace();
+        Machine.await((needed >> 20) + " MiB and a tenth of the disk are free", () -> disk.getUsableSpace() > needed + size / 10);
         return new Load(cluster, "steady", "rate-" + ++topics,
             keys.flags + " --delete " + Workloads.steadyFlags(rate, Steady.VALUE_BYTES, Compare.LEAD, seconds));
     }
