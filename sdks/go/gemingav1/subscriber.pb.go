@@ -727,7 +727,9 @@ type Feed struct {
 	// `Take.followers` applies, and no message is delivered while the previous one of its key has a pending ack.
 	Serial bool `protobuf:"varint,3,opt,name=serial,proto3" json:"serial,omitempty"`
 	// The stream begins as after `Stalled`.
-	Stalled       bool `protobuf:"varint,4,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled bool `protobuf:"varint,4,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// The open is refused with CONSUMER_EXISTS if a stream that is no feed has its name. Otherwise it would replace that stream.
+	Yields        bool `protobuf:"varint,5,opt,name=yields,proto3" json:"yields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -786,6 +788,13 @@ func (x *Feed) GetSerial() bool {
 func (x *Feed) GetStalled() bool {
 	if x != nil {
 		return x.Stalled
+	}
+	return false
+}
+
+func (x *Feed) GetYields() bool {
+	if x != nil {
+		return x.Yields
 	}
 	return false
 }
@@ -4875,12 +4884,13 @@ const file_geminga_v1_subscriber_proto_rawDesc = "" +
 	"\n" +
 	"ReaderName\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\binstance\x18\x02 \x01(\x06R\binstance\"y\n" +
+	"\binstance\x18\x02 \x01(\x06R\binstance\"\x91\x01\n" +
 	"\x04Feed\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\x06R\binstance\x12#\n" +
 	"\rstream_number\x18\x02 \x01(\x04R\fstreamNumber\x12\x16\n" +
 	"\x06serial\x18\x03 \x01(\bR\x06serial\x12\x18\n" +
-	"\astalled\x18\x04 \x01(\bR\astalled\"\x06\n" +
+	"\astalled\x18\x04 \x01(\bR\astalled\x12\x16\n" +
+	"\x06yields\x18\x05 \x01(\bR\x06yields\"\x06\n" +
 	"\x04Roam\"P\n" +
 	"\x05Claim\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\fR\x06handle\x12/\n" +

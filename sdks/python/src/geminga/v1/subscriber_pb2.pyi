@@ -166,16 +166,18 @@ class ReaderName(_message.Message):
     def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ...) -> None: ...
 
 class Feed(_message.Message):
-    __slots__ = ("instance", "stream_number", "serial", "stalled")
+    __slots__ = ("instance", "stream_number", "serial", "stalled", "yields")
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     STREAM_NUMBER_FIELD_NUMBER: _ClassVar[int]
     SERIAL_FIELD_NUMBER: _ClassVar[int]
     STALLED_FIELD_NUMBER: _ClassVar[int]
+    YIELDS_FIELD_NUMBER: _ClassVar[int]
     instance: int
     stream_number: int
     serial: bool
     stalled: bool
-    def __init__(self, instance: _Optional[int] = ..., stream_number: _Optional[int] = ..., serial: bool = ..., stalled: bool = ...) -> None: ...
+    yields: bool
+    def __init__(self, instance: _Optional[int] = ..., stream_number: _Optional[int] = ..., serial: bool = ..., stalled: bool = ..., yields: bool = ...) -> None: ...
 
 class Roam(_message.Message):
     __slots__ = ()
