@@ -57,8 +57,9 @@ export class JobTable {
   /** Failed jobs whose followers may be on their way, each with the count of `Flow` frames that reported it. */
   readonly #failed = new Map<number, number>();
   #unreported: number[] = [];
-  /** The stream's previous delivery, whose handle and producer the server does not send again. */
-  #previous: Delivery | undefined;
+  /** These two are of the stream's previous delivery, and the server does not send them again. */
+  #handle: Buffer = Buffer.alloc(0);
+  #producerName = "";
   #base = 0;
   #last = 0;
 
@@ -219,10 +220,10 @@ export class JobTable {
 
   /** The first delivery of a stream leaves nothing out. */
   #restore(delivery: Delivery): void {
-    const previous = this.#previous ?? delivery;
-    if (delivery.sameHandle) delivery.handle = previous.handle;
-    if (delivery.sameProducer) delivery.producerName = previous.producerName;
-    this.#previous = delivery;
+    if (delivery.sameHandle) delivery.handle = this.#handle;
+    else this.#handle = delivery.handle;
+    if (delivery.sameProducer) delivery.producerName = this.#producerName;
+    else this.#producerName = delivery.producerName;
   }
 
   #add(job: Job, after: number): void {

@@ -1,5 +1,6 @@
 package io.geminga;
 
+import com.google.protobuf.ByteString;
 import geminga.v1.JobRun;
 import geminga.v1.Jobs;
 import geminga.v1.SubscriberOuterClass.Delivery;
@@ -34,8 +35,9 @@ final class JobQueue {
     /** By lane: the jobs that wait for a handler which goes on after its own job was settled or revoked. */
     private final Map<Object, List<Job>> blocked = new HashMap<>();
     private long flows;
-    /** The stream's previous delivery, whose handle and producer the server does not send again. */
-    private Delivery previous = Delivery.getDefaultInstance();
+    /** These two are of the stream's previous delivery, and the server does not send them again. */
+    private ByteString handle = ByteString.EMPTY;
+    private String producerName = "";
 
     JobQueue(long stream) {
         this.stream = stream;
@@ -54,11 +56,11 @@ final class JobQueue {
     }
 
     private JobRun restore(JobRun sent) {
-        var delivery = sent.getDelivery().toBuilder();
-        if (delivery.getSameHandle()) delivery.setHandle(previous.getHandle());
-        if (delivery.getSameProducer()) delivery.setProducerName(previous.getProducerName());
-        previous = delivery.build();
-        return sent.toBuilder().setDelivery(previous).build();
+        Delivery delivery = sent.getDelivery();
+        if (!delivery.getSameHandle()) handle = delivery.getHandle();
+        if (!delivery.getSameProducer()) producerName = delivery.getProducerName();
+        if (!delivery.getSameHandle() && !delivery.getSameProducer()) return sent;
+        return sent.toBuilder().setDelivery(delivery.toBuilder().setHandle(handle).setProducerName(producerName)).build();
     }
 
     private void add(Job job) {
