@@ -72,25 +72,25 @@ impl CpuPrices {
     /// A broker that writes three copies, without TLS.
     pub const BROKER: Self = Self {
         wakeups_max: 500.0,
-        wakeup_in_us: 535.12,
-        wakeup_out_us: 110.2,
-        batch_in_us: 32.42,
-        batch_out_us: 43.2,
-        message_us: 0.16,
-        kib_in_us: 1.91,
-        kib_out_us: 0.49,
+        wakeup_in_us: 555.39,
+        wakeup_out_us: 144.98,
+        batch_in_us: 27.74,
+        batch_out_us: 30.16,
+        message_us: 0.4,
+        kib_in_us: 1.12,
+        kib_out_us: 0.47,
     };
 
     /// A bookie without TLS.
     pub const BOOKIE: Self = Self {
-        wakeups_max: 500.0,
-        wakeup_in_us: 332.39,
-        wakeup_out_us: 7.6,
-        batch_in_us: 0.64,
-        batch_out_us: 5.92,
-        message_us: 0.02,
-        kib_in_us: 1.12,
-        kib_out_us: 0.09,
+        wakeups_max: 250.0,
+        wakeup_in_us: 529.91,
+        wakeup_out_us: 0.0,
+        batch_in_us: 3.89,
+        batch_out_us: 1.75,
+        message_us: 0.13,
+        kib_in_us: 0.29,
+        kib_out_us: 0.07,
     };
 
     /// The cores that one node keeps busy with this work.
