@@ -210,18 +210,16 @@ impl Table {
         let like = (entry.handle.clone(), entry.ask.clone(), entry.together_max);
         let mut ranges: Vec<OffsetRange> = Vec::new();
         let mut gathered = Vec::new();
-        let mut entries = self.entries.range_mut(first..);
+        let mut entries = self.entries.range_mut(first..).peekable();
         for at in self.waiting.iter().take(LOOKED_AT_MAX) {
             if gathered.len() >= like.2 {
                 break;
             }
             // The waiting requests are mostly neighbours, which needs no search.
-            let mut next = entries.next().filter(|(key, _)| *key == at);
-            if next.is_none() {
-                entries = self.entries.range_mut(at..);
-                next = entries.next().filter(|(key, _)| *key == at);
+            if entries.peek().is_none_or(|(key, _)| *key != at) {
+                entries = self.entries.range_mut(at..).peekable();
             }
-            let Some((_, entry)) = next else { continue };
+            let Some((_, entry)) = entries.next_if(|(key, _)| *key == at) else { continue };
             if !entry.goes_with(&like) {
                 continue;
             }

@@ -41,6 +41,8 @@ const LOG_EVERY: Duration = Duration::from_secs(1);
 const PASS_OVER_FOR: Duration = Duration::from_millis(300);
 /// The most messages that an error names.
 const NAMED_MAX: usize = 10;
+/// The most messages that are taken before their handlers are spawned. Handlers that are spawned together wake a thread only once.
+const BURST_MAX: usize = 8;
 
 type Handler = Arc<dyn Fn(Vec<Received>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
@@ -135,6 +137,7 @@ fn run(
             handlers,
             idle: handlers,
             batch,
+            burst: Vec::new(),
             alarm: Alarm::default(),
             busy: BTreeMap::new(),
             releases: Vec::new(),
@@ -156,6 +159,8 @@ struct Pool {
     /// A message that waits for its key has a handler too.
     idle: usize,
     batch: Option<(usize, Duration)>,
+    /// The messages whose handlers are about to be spawned. Empty between two polls.
+    burst: Vec<(Received, OrderKey)>,
     alarm: Alarm,
     calls: Calls,
     processing: Operation,
@@ -236,12 +241,34 @@ impl Pool {
                 self.spawn(batch, None);
                 continue;
             }
+            let taken = self.poll_burst(context);
+            let mut burst = std::mem::take(&mut self.burst);
+            let has_any = !burst.is_empty();
+            for (message, key) in burst.drain(..) {
+                self.spawn(vec![message], Some(key));
+            }
+            self.burst = burst;
+            // A new handler wakes the pool only once `poll_calls` has seen it.
+            if has_any && taken.is_pending() {
+                continue;
+            }
+            ready!(taken)?;
+        }
+    }
+
+    /// Takes the messages that are there already, as far as handlers are idle.
+    fn poll_burst(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        for _ in 0..self.idle.min(BURST_MAX) {
             match ready!(self.consumer.feed.poll(Demand::of(self.idle), context)) {
                 Next::Message(message) => self.on_message(message),
                 Next::Failed(error) => return Poll::Ready(Err(error)),
                 Next::End | Next::EndOfBatch => return Poll::Ready(Err(Error::Closed)),
             }
+            if self.failure.is_some() {
+                break;
+            }
         }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_calls(&mut self, stop: &CancellationToken, context: &mut Context<'_>) {
@@ -283,7 +310,7 @@ impl Pool {
             None => {
                 self.occupy(key.clone());
                 self.idle -= 1;
-                self.spawn(vec![message], Some(key));
+                self.burst.push((message, key));
             }
         }
     }

@@ -384,7 +384,7 @@ impl Producer {
     /// `INVALID_REQUEST` for a keyed message if the topic uses a partitioner from a later version; [`Error::NotSent`] if no buffer
     /// space became free within the message timeout; [`Error::Closed`].
     pub async fn send(&self, message: Message) -> Result<Pending, Error> {
-        self.send_record(message.into()).await
+        self.send_as(message.into(), Asks::default(), None, None).await
     }
 
     /// Like [`Self::send`], for content that a [`Message`] cannot represent: a null value, and repeated or binary headers.
