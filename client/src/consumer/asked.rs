@@ -15,8 +15,17 @@ use crate::error::Error;
 /// The most waiting settles that are examined for one frame.
 const LOOKED_AT_MAX: usize = 4_096;
 
-/// The channel on which a caller waits for the answer.
-pub(crate) type Waiter = oneshot::Sender<Result<(), Error>>;
+/// The channel on which a caller waits for the answer; none if it has no use for one.
+#[derive(Debug)]
+pub(crate) struct Waiter(pub(crate) Option<oneshot::Sender<Result<(), Error>>>);
+
+impl Waiter {
+    pub(crate) fn send(self, result: Result<(), Error>) {
+        if let Some(channel) = self.0 {
+            let _ = channel.send(result); // the caller may have stopped waiting
+        }
+    }
+}
 
 /// The action that the application requests for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +120,7 @@ impl Waiters {
 
     pub(super) fn answer(self, result: &Result<(), Error>) {
         for waiter in self.first.into_iter().chain(self.more) {
-            let _ = waiter.send(result.clone()); // the caller may have stopped waiting
+            waiter.send(result.clone());
         }
     }
 }
@@ -173,6 +182,9 @@ impl Table {
         last: u64,
         matches: impl Fn(At, &Entry) -> bool,
     ) -> Vec<(At, Entry)> {
+        if self.entries.last_key_value().is_none_or(|(at, _)| at.0 < first) {
+            return Vec::new(); // a new message needs no search
+        }
         let within = (first, 0)..=(last.max(first), u64::MAX);
         let found = self.entries.extract_if(within, |at, entry| matches(*at, entry));
         found.inspect(|(at, _)| _ = self.waiting.remove(at)).collect()

@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use super::{
-    asked::{Ask, At, Request},
+    asked::{Ask, At, Request, Waiter},
     recording::Recording,
     segment_stream::Inbound,
     suspects::{self, Turn},
@@ -451,23 +451,35 @@ impl Handover {
         let now = Instant::now();
         let deadline = now + time;
         let asked_at = (!matches!(ask, Ask::Extend(_) | Ask::Start { .. })).then_some(now);
-        let settling =
-            Settling { answer, handover: Some(Arc::clone(self)), is_awaited: false, asked_at };
+        if !self.queue(Request { offset, key, ask, deadline, waiter: Waiter(Some(waiter)) }) {
+            return Settling::failed(Error::Closed);
+        }
+        Settling { answer, handover: Some(Arc::clone(self)), is_awaited: false, asked_at }
+    }
+
+    /// As [`Self::ask`], for a pool that has no use for the answer.
+    pub(super) fn tell(&self, offset: u64, key: u64, ask: Ask) {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        self.queue(Request { offset, key, ask, deadline, waiter: Waiter(None) });
+    }
+
+    /// Returns false if the segment's task has ended.
+    fn queue(&self, request: Request) -> bool {
         if let Some(worker) = &self.worker {
-            worker.request(self.origin.segment, Request { offset, key, ask, deadline, waiter });
-            return settling;
+            worker.request(self.origin.segment, request);
+            return true;
         }
         let mut state = self.state.lock();
         if state.ended {
-            return Settling::failed(Error::Closed);
+            return false;
         }
-        let wakes = !(state.lingers && ask.accepts());
-        state.requests.push(Request { offset, key, ask, deadline, waiter });
+        let wakes = !(state.lingers && request.ask.accepts());
+        state.requests.push(request);
         drop(state);
         if wakes {
             self.wake.notify();
         }
-        settling
+        true
     }
 
     /// No more messages are wanted; pending settles are answered first.

@@ -453,7 +453,7 @@ impl Pool {
                 self.releases.push(settler.ask(ask.clone()));
                 has_failed = true;
             } else if own.is_none() {
-                drop(settler.ask(ask.clone())); // `close` waits for it
+                settler.tell(ask.clone()); // `close` waits for it
             }
         }
         self.cork(false);

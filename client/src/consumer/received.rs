@@ -109,6 +109,15 @@ impl Settler {
         settling
     }
 
+    /// Settles the message for a pool that has no use for the answer.
+    pub(super) fn tell(&self, ask: Ask) {
+        if let Some(watched) = &self.watched {
+            watched.on_ask(&ask);
+        }
+        self.handover.tell(self.offset, self.delivery, ask);
+        self.end_work();
+    }
+
     pub(super) fn end_work(&self) {
         if let Some(work) = &self.work {
             work.end();

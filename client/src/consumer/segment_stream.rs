@@ -246,7 +246,7 @@ impl SegmentStream {
         let late = self.handover.end();
         self.settles.fail(&Error::Closed);
         for request in late {
-            let _ = request.waiter.send(Err(Error::Closed)); // the caller may have stopped waiting
+            request.waiter.send(Err(Error::Closed));
         }
     }
 

@@ -95,12 +95,12 @@ impl Settles {
                 return known.into_mut().join(waiter, deadline);
             }
             // It is settled in another way already.
-            Slot::Occupied(_) => return drop(waiter.send(Err(Error::not_held()))),
+            Slot::Occupied(_) => return waiter.send(Err(Error::not_held())),
         };
         let Some(run) = self.holds.get(offset).filter(|run| run.key == key) else {
             let settled = ask == Ask::Accept && self.is_settled((offset, key));
             let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
-            return drop(waiter.send(answer)); // the caller may have stopped waiting
+            return waiter.send(answer);
         };
         free.insert(Entry::new(ask, run.handle.clone(), deadline, Some(waiter)));
         table.waiting.insert((offset, key));
@@ -123,7 +123,7 @@ impl Settles {
             _ => {
                 let settled = self.is_settled((offset, key));
                 let answer = if settled { Ok(()) } else { Err(Error::not_held()) };
-                return drop(waiter.send(answer)); // the caller may have stopped waiting
+                return waiter.send(answer);
             }
         };
         if self.ends_differ_below(offset) {
@@ -160,7 +160,7 @@ impl Settles {
             Some(_) => Err(Error::not_held()), // settled in another way already
             None => Ok(()),
         };
-        drop(waiter.send(answer)); // the caller may have stopped waiting
+        waiter.send(answer);
     }
 
     /// Records that a delivered message is no longer held, and will be redelivered.

@@ -17,7 +17,7 @@ const RELEASE: Ask = Ask::Release { delay_ms: None, counts: true, reason: None }
 fn ask(settles: &mut Settles, offset: u64, key: u64, ask: Ask) -> Receiver<Result<(), Error>> {
     let (waiter, answer) = oneshot::channel();
     let deadline = Instant::now() + Duration::from_secs(60);
-    settles.request(Request { offset, key, ask, deadline, waiter });
+    settles.request(Request { offset, key, ask, deadline, waiter: Waiter(Some(waiter)) });
     answer
 }
 

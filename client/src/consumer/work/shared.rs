@@ -95,8 +95,7 @@ impl SharedWork {
     pub(in crate::consumer) fn request(&self, segment: u32, request: Request) {
         self.change(|inner| {
             if inner.ended {
-                let _ = request.waiter.send(Err(Error::Closed)); // the caller holds the answer
-                return;
+                return request.waiter.send(Err(Error::Closed));
             }
             inner.state.request(segment, request);
             // An isolation lasts until its job's settle is answered.

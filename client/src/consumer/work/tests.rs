@@ -15,7 +15,7 @@ use super::{Order, state::WorkState};
 use crate::{
     consumer::{
         Demand,
-        asked::{Ask, Request},
+        asked::{Ask, Request, Waiter},
         received::OrderKey,
     },
     error::Error,
@@ -80,6 +80,7 @@ impl Bench {
 
     fn ask(&mut self, offset: u64, ask: Ask) -> oneshot::Receiver<Result<(), Error>> {
         let ((waiter, answer), key) = (oneshot::channel(), self.keys[&offset]);
+        let waiter = Waiter(Some(waiter));
         self.state.request(SEGMENT, Request { offset, key, ask, deadline: self.now, waiter });
         answer
     }
