@@ -93,7 +93,7 @@ final class Regressions {
         }
     }
 
-    /** The bookies' own counts are apart, so both sides share the rest in which they sort. */
+    /** The bookies' own counts are apart, so both sides share the rest in which they sort. It has no warm-up, which they would sort then too. */
     private Map<Side, Map<Figure, Double>> volume(List<Side> order) throws Exception {
         int steps = 800;
         int batch = 256;
@@ -101,13 +101,14 @@ final class Regressions {
         Map<Side, Long> written = new EnumMap<>(Side.class);
         for (Side side : order) {
             Machine.settle();
-            try (Load load = new Load(clusters.get(side), "single", "volume", "--groups 1 --batch %d --lead 20 --steps %d".formatted(batch, steps))) {
-                before.put(side, clusters.get(side).traffic());
+            before.put(side, clusters.get(side).traffic());
+            try (Load load = new Load(clusters.get(side), "single", "volume", "--groups 1 --batch %d --steps %d".formatted(batch, steps))) {
                 load.takeCountedSteps();
             }
             written.put(side, System.nanoTime());
         }
-        double copies = (double) Cluster.ZONES * steps * batch * Steady.VALUE_BYTES;
+        // A load begins with one message for each partition.
+        double copies = (double) Cluster.ZONES * (Workloads.PARTITIONS + steps * batch) * Steady.VALUE_BYTES;
         Map<Side, Map<Figure, Double>> results = new EnumMap<>(Side.class);
         for (Side side : order) {
             restAfter(written.get(side));
