@@ -1,6 +1,7 @@
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.DirectoryStream;
+import java.nio.file.FileStore;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -40,6 +41,15 @@ final class Cluster implements AutoCloseable {
 
     static String zone(int number) {
         return "zone-" + number;
+    }
+
+    /** Waits until all copies of so many messages fit twice, as during a sort, beside the tenth of the disk that a bookie keeps free. */
+    static void awaitSpace(long messages) throws Exception {
+        long needed = 2 * ZONES * messages * Steady.VALUE_BYTES;
+        FileStore disk = Files.getFileStore(Machine.WORK);
+        // As for a bookie, blocks that are kept for others are no part of the disk.
+        long size = disk.getTotalSpace() - disk.getUnallocatedSpace() + disk.getUsableSpace();
+        Machine.await((needed >> 20) + " MiB and a tenth of the disk are free", () -> disk.getUsableSpace() > needed + size / 10);
     }
 
     Server add(Role role, int zone, int health) throws IOException {

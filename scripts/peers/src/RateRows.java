@@ -1,5 +1,3 @@
-import java.nio.file.FileStore;
-import java.nio.file.Files;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -120,11 +118,7 @@ final class RateRows {
 
     /** Each run has a topic of its own, and deletes it. The servers free its space later. */
     private Load open(Cluster cluster, Keys keys, int rate, int seconds) throws Exception {
-        long needed = 2L * Cluster.ZONES * rate * (Compare.LEAD + seconds) * Steady.VALUE_BYTES;
-        FileStore disk = Files.getFileStore(Machine.WORK);
-        // As for a bookie, blocks that are kept for others are no part of the disk.
-        long size = disk.getTotalSpace() - disk.getUnallocatedSpace() + disk.getUsableSpace();
-        Machine.await((needed >> 20) + " MiB and a tenth of the disk are free", () -> disk.getUsableSpace() > needed + size / 10);
+        Cluster.awaitSpace((long) rate * (Compare.LEAD + seconds));
         return new Load(cluster, "steady", "rate-" + ++topics,
             keys.flags + " --delete " + Workloads.steadyFlags(rate, Steady.VALUE_BYTES, Compare.LEAD, seconds));
     }

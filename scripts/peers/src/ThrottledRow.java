@@ -26,6 +26,7 @@ record ThrottledRow(Options options, Rounds rounds, DiskLimit limit) {
         double copies = Cluster.ZONES * messages * Steady.VALUE_BYTES;
         List<Map<Figure, Double>> results = new ArrayList<>();
         return new Rounds.Entrant(name, () -> {
+            Cluster.awaitSpace(3L * lead * Workloads.PARTITIONS * BATCH);
             try (Load load = new Load(cluster, "fill", "throttled-" + results.size(), "--delete --batch %d --lead %d --steps %d".formatted(BATCH, lead, 2 * lead))) {
                 Machine.sync();
                 Cluster.Traffic before = cluster.traffic();
