@@ -83,7 +83,8 @@ record Rounds(int count, Geminga geminga) {
                     table.append(" |");
                     continue;
                 }
-                String ratio = entrant == peer || !peer.has(figure) ? "" : " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)";
+                boolean hasRatio = entrant != peer && peer.has(figure) && peer.middle(figure) != 0;
+                String ratio = hasRatio ? " (" + text(entrant.middle(figure) / peer.middle(figure)) + "x)" : "";
                 table.append(" " + text(entrant.middle(figure)) + ratio + " |");
             }
         }
