@@ -7,9 +7,9 @@ record Workloads(Options options) {
     /** In runs that go step by step: the steps for each second of `--seconds` or `--warmup`. */
     static final int STEPS = 75;
 
-    /** The flags of a load at a fixed rate, whose consumers name their zone. */
+    /** The flags of a load at a fixed rate, whose groups commit. */
     static String steadyFlags(int rate, int bytes, int lead, int seconds) {
-        return "--zone %s --rate %d --size %d --lead %d --steps %d".formatted(Cluster.zone(0), rate, bytes, (long) rate * lead, (long) rate * seconds);
+        return "--commits --rate %d --size %d --lead %d --steps %d".formatted(rate, bytes, (long) rate * lead, (long) rate * seconds);
     }
 
     Map<Figure, Double> keyed(Cluster cluster, int lead) throws Exception {
@@ -19,7 +19,7 @@ record Workloads(Options options) {
     Map<Figure, Double> steady(Cluster cluster, int lead, String topic, String flags, int rate, int bytes) throws Exception {
         int seconds = 2 * options.seconds();
         double messages = (double) rate * seconds;
-        try (Load load = new Load(cluster, "steady", topic, flags + " " + steadyFlags(rate, bytes, lead, seconds))) {
+        try (Load load = new Load(cluster, "steady", topic, flags + " --zone " + Cluster.zone(0) + " " + steadyFlags(rate, bytes, lead, seconds))) {
             return SyncLoop.beside(Machine.WORK, () -> {
                 Load.Cost cost = load.cost();
                 Map<Figure, Double> result = new EnumMap<>(Map.of(Figure.RATE, messages / cost.times().seconds(), Figure.P50, cost.times().p50(),

@@ -21,7 +21,7 @@ type load struct {
 	size, batch, rate, lead, steps int
 	fetchMiB, consumerCount        int
 	spread                         time.Duration
-	keyless, deletes               bool
+	keyless, commits, deletes      bool
 }
 
 // A workload prepares itself, and returns the function that takes a number of steps.
@@ -47,7 +47,8 @@ func runLoad(args []string) error {
 	flags.BoolVar(&l.deletes, "delete", false, "delete the topic that franz-go wrote at the end")
 	flags.IntVar(&l.consumerCount, "consumers", 1, "consumers of compressed and waiting")
 	flags.IntVar(&l.groups, "groups", 0, "consumer groups")
-	flags.StringVar(&l.zone, "zone", "", "the consumers' zone; with it they also commit every 5 s")
+	flags.StringVar(&l.zone, "zone", "", "the consumers' zone")
+	flags.BoolVar(&l.commits, "commits", false, "the groups commit every 5 s")
 	flags.IntVar(&l.size, "size", 1024, "bytes of a message")
 	flags.IntVar(&l.batch, "batch", 1, "messages in a step of single, and for each partition in a step of fill")
 	flags.IntVar(&l.rate, "rate", 1000, "steps a second of steady and delayed")

@@ -67,11 +67,11 @@ func (t *traffic) open(ctx context.Context, flushing kgo.Opt) (err error) {
 		return err
 	}
 	for group := range t.groups {
-		habit := kgo.Opt(kgo.Rack(t.zone))
-		if t.zone == "" {
-			habit = kgo.DisableAutoCommit()
+		options := []kgo.Opt{kgo.Rack(t.zone), kgo.ConsumeTopics(t.topic), kgo.ConsumerGroup(fmt.Sprintf("%s-%d", t.topic, group))}
+		if !t.commits {
+			options = append(options, kgo.DisableAutoCommit())
 		}
-		consumer, err := t.connect(habit, kgo.ConsumeTopics(t.topic), kgo.ConsumerGroup(fmt.Sprintf("%s-%d", t.topic, group)))
+		consumer, err := t.connect(options...)
 		if err != nil {
 			return err
 		}
