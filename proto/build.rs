@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/geminga/storage/v1/mirror.proto",
         "proto/geminga/internal/v1/amqp.proto",
         "proto/geminga/internal/v1/segments.proto",
+        "proto/geminga/internal/v1/diskless.proto",
         "proto/geminga/internal/v1/kafka.proto",
         "proto/geminga/internal/v1/mirror.proto",
         "proto/geminga/internal/v1/transactions.proto",

@@ -185,6 +185,8 @@ features! {
     ReadCalls = 18,
     /// Every owner takes a group's offsets for many segments in one request.
     DirectCommits = 18,
+    /// An entry, and a payload between brokers, may be a reference to a staging object.
+    Diskless = 18,
 }
 
 #[cfg(test)]

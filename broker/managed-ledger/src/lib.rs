@@ -31,6 +31,7 @@ mod newer;
 mod policy;
 mod recalls;
 mod run_map;
+pub mod staging;
 mod transactions;
 
 // Stored formats, and the types of the API.

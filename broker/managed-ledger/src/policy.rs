@@ -22,6 +22,8 @@ pub struct TierPolicy {
     pub offload_above_bytes: Option<u64>,
     /// From the end of an upload to the deletion of the ledger on bookies (X3).
     pub delete_lag: Duration,
+    /// Payloads go to staging objects, and their ledgers are offloaded as soon as they are closed.
+    pub diskless: bool,
     /// Settled messages are kept no longer than this. Zero: not at all.
     pub retention_ms: Option<u64>,
     /// At most this many bytes of settled messages are kept, on bookies and in cold storage together.

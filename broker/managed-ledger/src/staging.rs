@@ -1,0 +1,132 @@
+//! The seam for diskless topics: a reference to a staging object may stand for a payload, on bookies and between brokers. In a
+//! broker's memory a batch always has its payload, so nothing else knows of references.
+
+use std::{fmt::Debug, ops::Range, sync::Arc};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::future::BoxFuture;
+use geminga_proto::ids::{LedgerId, SegmentId};
+
+/// A smaller payload stays in its entry: its reference would save too little.
+pub const PAYLOAD_BYTES_MIN: usize = 256;
+
+/// The name of a staging object. Within one uploader, the order is that of the uploads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ObjectId {
+    /// The cluster's staging generation when the object was begun.
+    pub generation: u64,
+    /// The uploader's wall clock then. It only orders reads, and decides nothing.
+    pub time_ms: u64,
+    /// Random for each attempt, so that no name is written twice.
+    pub nonce: u64,
+}
+
+/// The place of a payload in a staging object whose upload has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Reference {
+    pub object: ObjectId,
+    /// The size of the whole object.
+    pub object_bytes: u32,
+    pub offset: u32,
+    pub length: u32,
+    pub crc32c: u32,
+}
+
+impl Reference {
+    /// The size of the encoded form: the fields in their order, little-endian.
+    pub const BYTES: usize = 40;
+
+    #[must_use]
+    pub fn encode(&self) -> [u8; Self::BYTES] {
+        let mut encoded = [0; Self::BYTES];
+        let mut rest = &mut encoded[..];
+        let ObjectId { generation, time_ms, nonce } = self.object;
+        [generation, time_ms, nonce].into_iter().for_each(|field| rest.put_u64_le(field));
+        let fields = [self.object_bytes, self.offset, self.length, self.crc32c];
+        fields.into_iter().for_each(|field| rest.put_u32_le(field));
+        encoded
+    }
+
+    /// None unless these are exactly the bytes of a reference to a range within its object.
+    #[must_use]
+    pub fn decode(mut encoded: &[u8]) -> Option<Self> {
+        if encoded.len() != Self::BYTES {
+            return None;
+        }
+        let [generation, time_ms, nonce] = [(); 3].map(|()| encoded.get_u64_le());
+        let [object_bytes, offset, length, crc32c] = [(); 4].map(|()| encoded.get_u32_le());
+        let object = ObjectId { generation, time_ms, nonce };
+        let reference = Self { object, object_bytes, offset, length, crc32c };
+        (reference.range().end <= object_bytes.into()).then_some(reference)
+    }
+
+    #[must_use]
+    pub fn range(&self) -> Range<u64> {
+        u64::from(self.offset)..u64::from(self.offset) + u64::from(self.length)
+    }
+}
+
+/// The purpose of a read, which decides what else is fetched and kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose<'a> {
+    /// The broker at this address has just sent the references. It is asked if the object store fails or is slow.
+    Relay(&'a str),
+    /// A read of a ledger for a consumer.
+    Consumer,
+    /// Consolidation, which reads each payload once: nothing is kept.
+    Offload,
+}
+
+/// Why payloads cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResolveError {
+    /// A later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The object is missing, or its bytes fail their checksum.
+    #[error("{0}")]
+    Damaged(String),
+}
+
+/// A broker's staging objects.
+pub trait Staging: Debug + Send + Sync + 'static {
+    /// Queues the payload at once. The future resolves when its object is durable, or in bounded time with none: the payload
+    /// then goes to the bookies.
+    fn stage(&self, segment: SegmentId, payload: Bytes) -> BoxFuture<'static, Option<Reference>>;
+
+    /// The newest reference to exactly these bytes among those that this broker has in memory.
+    fn find(&self, payload: &[u8]) -> Option<Reference>;
+
+    /// The payloads in the order of the references, each checked against its checksum. No payload holds memory beyond its own
+    /// bytes. It ends in bounded time.
+    fn resolve<'a>(
+        &'a self,
+        references: &'a [Reference],
+        purpose: Purpose<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Bytes>, ResolveError>>;
+
+    /// Keeps all objects of the returned generation and of later ones for as long as this ledger's metadata exists. The ledger may
+    /// then refer to those, and to no others. It ends in bounded time; with none, payloads go to the bookies.
+    fn pin(&self, ledger: LedgerId) -> BoxFuture<'static, Option<u64>>;
+}
+
+pub type SharedStaging = Arc<dyn Staging>;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_reference_decodes_only_if_it_lies_within_its_object(id: [u64; 3], fields: [u32; 4]) {
+            let ([generation, time_ms, nonce], [object_bytes, offset, length, crc32c]) = (id, fields);
+            let object = ObjectId { generation, time_ms, nonce };
+            let reference = Reference { object, object_bytes, offset, length, crc32c };
+            let fits = offset.checked_add(length).is_some_and(|end| end <= object_bytes);
+            prop_assert_eq!(Reference::decode(&reference.encode()), fits.then_some(reference));
+            prop_assert_eq!(Reference::decode(&reference.encode()[1..]), None);
+        }
+    }
+}
