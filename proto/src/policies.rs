@@ -97,6 +97,7 @@ fields! {
     Data  validation_needs_schema <= 1;
     Data  delete_acknowledged <= 1;
     Data  retention_expires_groups <= 1;
+    Data  diskless <= 1;
     Total tenant_stored_bytes_max <= BYTES_MAX;
     Total tenant_segments_max <= COUNT_MAX;
     Total tenant_namespaces_max <= COUNT_MAX;
