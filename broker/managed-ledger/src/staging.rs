@@ -1,7 +1,7 @@
 //! The seam for diskless topics: a reference to a staging object may stand for a payload, on bookies and between brokers. In a
 //! broker's memory a batch always has its payload, so nothing else knows of references.
 
-use std::{fmt::Debug, ops::Range, sync::Arc};
+use std::{any::Any, fmt::Debug, ops::Range, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
@@ -89,7 +89,7 @@ pub enum ResolveError {
 }
 
 /// A broker's staging objects.
-pub trait Staging: Debug + Send + Sync + 'static {
+pub trait Staging: Any + Debug + Send + Sync {
     /// Queues the payload at once. The future resolves when its object is durable, or in bounded time with none: the payload
     /// then goes to the bookies.
     fn stage(&self, segment: SegmentId, payload: Bytes) -> BoxFuture<'static, Option<Reference>>;

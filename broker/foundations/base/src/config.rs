@@ -4,6 +4,7 @@ mod amqp;
 mod auth;
 mod balance;
 mod dev_container;
+mod diskless;
 mod inline_work;
 mod kafka;
 mod listener;
@@ -23,6 +24,7 @@ pub use self::{
     auth::{AuthConfig, BrokerAuthMode, IssuerConfig, IssuerKind, LoginIssuer, check_keys_url},
     balance::BalanceConfig,
     dev_container::DevContainer,
+    diskless::DisklessConfig,
     inline_work::keep_work_inline,
     kafka::KafkaProtocolConfig,
     listener::{
@@ -101,6 +103,7 @@ pub struct BrokerConfig {
     pub spill_dir: Option<PathBuf>,
     pub auth: AuthConfig,
     pub balance: BalanceConfig,
+    pub diskless: DisklessConfig,
     pub kafka: KafkaProtocolConfig,
     pub pulsar: PulsarConfig,
     pub amqp: AmqpConfig,
@@ -306,6 +309,7 @@ impl BrokerConfig {
             spill_dir: None,
             auth: AuthConfig::default(),
             balance: BalanceConfig::default(),
+            diskless: DisklessConfig::default(),
             kafka: KafkaProtocolConfig::default(),
             pulsar: PulsarConfig::default(),
             amqp: AmqpConfig::default(),

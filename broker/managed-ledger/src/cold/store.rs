@@ -27,7 +27,7 @@ use object_store::{
 use tokio::time::{sleep, timeout};
 
 pub use connect::ColdStorageError;
-pub(crate) use leftovers::Leftover;
+pub use leftovers::Leftover;
 pub(crate) use write::ObjectWrite;
 
 /// Longest pause between two tries.
@@ -122,7 +122,7 @@ impl fmt::Debug for Uploads {
 
 /// Why a request to cold storage failed. Whatever it is, nothing is ever deleted because of it (X4).
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum ColdError {
+pub enum ColdError {
     /// The store is certain that there is no such object.
     #[error("object {object} does not exist")]
     NotFound { object: String },
@@ -139,11 +139,11 @@ pub(crate) enum ColdError {
 
 /// An object as a listing shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub struct Found {
     /// Below the listed prefix.
-    pub(crate) rest: String,
-    pub(crate) name: String,
-    pub(crate) modified_ms: u64,
+    pub rest: String,
+    pub name: String,
+    pub modified_ms: u64,
 }
 
 impl ColdStorage {
@@ -223,7 +223,7 @@ impl ColdStorage {
     /// Writes a small object. An existing one with that name and size counts as written, by an earlier try whose answer was lost. A
     /// refused write is judged by what is stored, because S3 also answers 409 while another write of that name is in progress.
     #[boxed]
-    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ColdError> {
+    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         let put = || async {
             let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
@@ -264,7 +264,7 @@ impl ColdStorage {
 
     /// Exactly these bytes.
     #[boxed]
-    pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ColdError> {
+    pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         let read = || async {
             let bytes = store.get_range(&path, range.clone()).await?;
@@ -277,11 +277,7 @@ impl ColdStorage {
     }
 
     /// Lists each object below `prefix`, in no order and without retries. An object that the listing lacks may still exist.
-    pub(crate) async fn list(
-        &self,
-        prefix: &str,
-        mut each: impl FnMut(Found),
-    ) -> Result<(), ColdError> {
+    pub async fn list(&self, prefix: &str, mut each: impl FnMut(Found)) -> Result<(), ColdError> {
         let (store, path) = (self.client().store, self.path(prefix));
         let mut listing = store.list(Some(&path));
         loop {
@@ -306,7 +302,7 @@ impl ColdStorage {
 
     /// Names directly below `prefix` that have objects below them. A name that the listing lacks may still exist.
     #[boxed]
-    pub(crate) async fn folders(&self, prefix: &str) -> Result<Vec<String>, ColdError> {
+    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, ColdError> {
         let (store, path) = (self.client().store, self.path(prefix));
         let list = || store.list_with_delimiter(Some(&path));
         let listed = self.retry(prefix, self.config.tries, list).await;
@@ -315,9 +311,9 @@ impl ColdStorage {
         Ok(listed.common_prefixes.iter().filter_map(last).collect())
     }
 
-    /// Removes an object; one that is not there is fine. For the janitor alone (X4).
+    /// Removes an object; one that is not there is fine. Only for the janitor (X4) and the collector of staging objects (DL3).
     #[boxed]
-    pub(crate) async fn delete(&self, name: &str) -> Result<(), ColdError> {
+    pub async fn delete(&self, name: &str) -> Result<(), ColdError> {
         let (store, path) = (self.client().store, self.path(name));
         match self.retry(name, self.config.tries, || store.delete(&path)).await {
             Ok(()) | Err(Failed::NotThere) => Ok(()),

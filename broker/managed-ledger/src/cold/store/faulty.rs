@@ -17,11 +17,14 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartId,
     MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload,
     PutResult, Result, UploadPart,
+    memory::InMemory,
     multipart::{MultipartStore, PartId},
     path::Path,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
+
+use super::{ColdStorage, ColdStorageConfig};
 
 /// The fault that is injected into one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +68,14 @@ impl FaultyObjects {
     #[must_use]
     pub fn new<S: ObjectStore + MultipartStore>(inner: Arc<S>) -> Self {
         Self { inner: inner.clone(), uploads: inner, state: Arc::default() }
+    }
+
+    /// An empty store in memory, and the cold storage over it.
+    #[must_use]
+    pub fn in_memory() -> (Self, ColdStorage) {
+        let faults = Self::new(Arc::new(InMemory::new()));
+        let config = ColdStorageConfig::default();
+        (faults.clone(), ColdStorage::over_parts(Arc::new(faults), "", "test", config))
     }
 
     /// Applies these faults to the next writes (objects, parts, completions), in order.

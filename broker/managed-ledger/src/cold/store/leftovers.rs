@@ -25,7 +25,7 @@ pub(super) fn note_of(object: &str) -> String {
 
 /// The leftover of a missing object, as identified by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Leftover {
+pub enum Leftover {
     Note,
     Staged,
 }
@@ -43,7 +43,7 @@ impl Leftover {
 
 impl ColdStorage {
     /// The current and abandoned partial writes in a directory below `prefix`; empty for a bucket.
-    pub(crate) async fn staged(&self, prefix: &str) -> Result<Vec<Found>, ColdError> {
+    pub async fn staged(&self, prefix: &str) -> Result<Vec<Found>, ColdError> {
         let Some(directory) = &self.directory else { return Ok(Vec::new()) };
         let unread = |error: std::io::Error| Failed::Later(error.to_string()).into_error(prefix);
         let mut found = Vec::new();
@@ -71,8 +71,9 @@ impl ColdStorage {
         Ok(found)
     }
 
-    /// Removes a leftover and the upload that it represents. A missing leftover is not an error. Only for the janitor (X4).
-    pub(crate) async fn clear(&self, leftover: Leftover, name: &str) -> Result<(), ColdError> {
+    /// Removes a leftover and the upload that it represents. A missing leftover is not an error. Only for the janitor (X4) and
+    /// the collector of staging objects (DL3).
+    pub async fn clear(&self, leftover: Leftover, name: &str) -> Result<(), ColdError> {
         match (leftover, &self.directory, &self.client().uploads) {
             (Leftover::Staged, Some(directory), _) => {
                 let file = directory.join(self.root.as_ref()).join(name);
@@ -107,6 +108,14 @@ impl ColdStorage {
                 self.delete(name).await
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Removes the folder of `prefix` if it is empty. Unlike a bucket, a directory goes on listing it.
+    pub async fn remove_empty_folder(&self, prefix: &str) {
+        if let Some(directory) = &self.directory {
+            let folder = directory.join(self.path(prefix).as_ref());
+            let _or_it_has_files = tokio::fs::remove_dir(folder).await;
         }
     }
 }
