@@ -139,7 +139,8 @@ etcd:
         memory: 128Mi
 
 # Fields of GemingaCluster's spec.brokers, overriding the preset: replicas, resources, autoCreateTopics, drainGraceMs,
-# config, podTemplate, httpHosts, nodeSelector.
+# config, podTemplate, httpHosts, nodeSelector, preferClientZone.
+# `preferClientZone: true` makes the listeners' Services lead to a broker of the caller's zone, for diskless topics (docs/operate/diskless.md).
 # `replicas: external`, here and in a pool, leaves the number to `kubectl scale` or an autoscaler (docs/operate/kubernetes-applications.md).
 # A new cluster then starts with 1 broker, and a new pool with 3 bookies. Without `replicas` the preset's number applies at first, and Helm and
 # Flux keep a later change. With a number, Flux overrides such a change, and Helm may need --force-conflicts. `helm rollback` applies the earlier numbers.
