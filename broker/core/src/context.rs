@@ -333,7 +333,7 @@ impl BrokerContext {
             moving = segment.moving() => {
                 let left = moving.until.saturating_duration_since(Instant::now()).as_millis();
                 let drain_by_ms = u32::try_from(left).unwrap_or(u32::MAX);
-                GoAway { drain_by_ms, owner: Some(moving.to) }
+                self.keeping_zone(segment.id(), GoAway { drain_by_ms, owner: Some(moving.to) })
             }
             go_away = self.stop_notice(segment) => go_away,
         }
@@ -342,7 +342,8 @@ impl BrokerContext {
     /// Resolves when this broker stops, with the frame that streams on this segment send to their clients. Cancel-safe.
     pub async fn stop_notice(&self, segment: &Segment) -> GoAway {
         self.draining.started().await;
-        self.draining.go_away(self.ownership.next_owner(segment.id()))
+        let id = segment.id();
+        self.keeping_zone(id, self.draining.go_away(self.ownership.next_owner(id)))
     }
 
     /// The liveness state of a stream that begins now.
@@ -376,10 +377,8 @@ impl BrokerContext {
     /// Asks a stream to end by this time although its segment stays here; the client may reconnect at once.
     pub fn rotate(&self, segment: &Segment, by: Instant) -> GoAway {
         let left = by.saturating_duration_since(Instant::now()).as_millis();
-        GoAway {
-            drain_by_ms: u32::try_from(left).unwrap_or(u32::MAX),
-            owner: Some(self.hint_for_clients(segment.id(), 0)),
-        }
+        let (id, drain_by_ms) = (segment.id(), u32::try_from(left).unwrap_or(u32::MAX));
+        self.keeping_zone(id, GoAway { drain_by_ms, owner: Some(self.hint_for_clients(id, 0)) })
     }
 
     /// A segment's owner. A broker that does not know its own address names none, so its clients stay at the one that they dialed.

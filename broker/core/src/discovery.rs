@@ -17,11 +17,13 @@ use geminga_proto::{
     reason::Reason,
     v1::{TopicRef, WatchReply, WatchRequest, WatchTopicsReply, WatchTopicsRequest},
 };
+use geminga_runtime::watch;
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
     context::{SharedContext, shutting_down},
     lifecycle,
+    session::ZONE_BYTES_MAX,
 };
 
 /// Pause between two checks of a namespace, so that many changes go into one frame.
@@ -33,6 +35,9 @@ pub(crate) async fn open(
     request: &WatchRequest,
 ) -> Result<Topic, Refusal> {
     shared.admit(connection, request)?;
+    if request.zone.len() > ZONE_BYTES_MAX {
+        return Err(Refusal::request(format!("zone is longer than {ZONE_BYTES_MAX} bytes")));
+    }
     let name = TopicName::parse(&request.topic)?;
     lifecycle::topic_for(shared, connection, &name, request.create_if_missing).await
 }
@@ -41,6 +46,7 @@ pub(crate) async fn open(
 pub(crate) async fn follow(
     shared: &SharedContext,
     mut topic: Topic,
+    named_zone: &str,
     outbox: &StreamOutbox<WatchReply>,
 ) -> Result<(), Refusal> {
     // A change of another topic, or of another bundle's owner, does not wake this stream.
@@ -51,6 +57,7 @@ pub(crate) async fn follow(
     let mut old = pin!(shared.grown_old());
     // The cache may lag behind the topic just read (or created), so it is used only once it has caught up.
     let read_at = topic.revision;
+    let mut policies = shared.policies.version.subscribe();
     loop {
         match shared.metadata_cache.topic(topic.id) {
             Some(seen) if seen.revision >= read_at => topic = seen,
@@ -67,7 +74,8 @@ pub(crate) async fn follow(
         if owners.0 != topic.layout_epoch {
             owners = (topic.layout_epoch, shared.ownership.follow(topic.segment_ids(), &news));
         }
-        let reply = reply(shared, &topic);
+        let is_diskless = shared.is_diskless(&topic);
+        let reply = reply(shared, &topic, is_diskless.then(|| shared.zone_of_client(named_zone)));
         if announced.as_ref() != Some(&reply) && outbox.is_open() {
             outbox.push(reply.clone(), 100 * topic.segments.len());
             announced = Some(reply);
@@ -83,8 +91,20 @@ pub(crate) async fn follow(
                 }
             }
             () = news.notified() => {}
+            () = flipped(shared, &mut policies, &topic, is_diskless) => {}
         }
     }
+}
+
+/// Resolves when a level above the topic has changed whether it is diskless. Cancel-safe.
+async fn flipped(
+    shared: &SharedContext,
+    policies: &mut watch::Receiver<u64>,
+    topic: &Topic,
+    was_diskless: bool,
+) {
+    // The context has the sender, so the channel stays open.
+    while shared.is_diskless(topic) == was_diskless && policies.changed().await.is_ok() {}
 }
 
 /// Whether a topic that is missing from the cache is really deleted.
@@ -92,8 +112,12 @@ async fn gone(shared: &SharedContext, topic: &Topic) -> Result<bool, Refusal> {
     Ok(shared.catalog.topic_by_id(topic.id).await?.is_none())
 }
 
-fn reply(shared: &SharedContext, topic: &Topic) -> WatchReply {
-    let owner = |id| shared.hint_for_clients(id, topic.layout_epoch);
+/// With a `zone` it names brokers there in place of the owners.
+fn reply(shared: &SharedContext, topic: &Topic, zone: Option<&str>) -> WatchReply {
+    let owner = |id| match zone {
+        Some(zone) => shared.hint_in_zone(id, topic.layout_epoch, zone),
+        None => shared.hint_for_clients(id, topic.layout_epoch),
+    };
     let owners_name_it = shared.feature_level.get() >= Feature::ClusterHeader.level();
     WatchReply {
         topic_id: topic.id.0,

@@ -30,6 +30,7 @@ mod clock_jumps;
 pub mod context;
 pub mod default_retention;
 mod discovery;
+mod diskless;
 pub mod extension;
 pub mod hooks;
 pub mod lifecycle;
@@ -41,6 +42,7 @@ mod session;
 pub mod shared_result;
 pub mod spans;
 mod start;
+mod zones;
 
 pub use geminga_auth::{SigningKey, basic_credentials, kafka_acl};
 pub use geminga_base::{

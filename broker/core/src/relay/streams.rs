@@ -287,7 +287,8 @@ where
             Event::GoAway => {
                 notified = true;
                 let next = shared.ownership.hint(id, 0);
-                outbox.push(go_away(shared.draining.go_away(Some(next))), 0);
+                outbox
+                    .push(go_away(shared.keeping_zone(id, shared.draining.go_away(Some(next)))), 0);
             }
             Event::Sent(taken) => {
                 sending = None;

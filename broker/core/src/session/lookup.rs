@@ -34,7 +34,10 @@ use crate::{
 /// Topics that are copied from the metadata cache at a time.
 const PAGE: usize = 1_000;
 
-/// The route to a segment. A client that can reach the owner itself gets NOT_OWNER instead.
+/// The longest name of a zone that a client may give.
+pub const ZONE_BYTES_MAX: usize = 255;
+
+/// The route to a segment. A client that can reach the owner itself gets NOT_OWNER instead, unless the topic is diskless.
 #[derive(Debug)]
 pub enum RouteToOwner<T> {
     /// This broker owns the segment.
@@ -137,6 +140,30 @@ impl BrokerDirectory {
             (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
         let members = shared.ownership.members();
         members.with(|view| view.follower(protocol, bundle, owner.as_str(), zone).cloned())
+    }
+
+    /// The zone in which a client that names this one, or none, should stay. None for an ordinary topic, and if all brokers share
+    /// one address.
+    #[must_use]
+    pub fn zone_for<'a>(&'a self, topic: &Topic, named: &'a str) -> Option<&'a str> {
+        let is_front = self.shared.config.addressing(self.protocol) == ListenerAddressing::Front;
+        (!is_front && self.shared.is_diskless(topic)).then(|| self.shared.zone_of_client(named))
+    }
+
+    /// The id of the broker that serves a diskless topic's segment in this zone. Without one, clients use the [leader](Self::leader).
+    #[must_use]
+    pub fn in_zone(&self, id: SegmentId, zone: &str) -> Option<String> {
+        let owner = self.shared.ownership.hint(id, 0).address;
+        let bundle = id.bundle(self.shared.catalog.bundles());
+        self.with(|view| {
+            view.in_zone(self.protocol, bundle, &owner, zone).map(|(id, _)| id.clone())
+        })
+    }
+
+    /// Whether every broker serves the topic's clients, since it is diskless.
+    #[must_use]
+    pub fn all_serve(&self, topic: TopicId) -> bool {
+        self.shared.is_diskless_id(topic)
     }
 
     /// The broker that coordinates this key, among those with a listener.
@@ -400,16 +427,19 @@ impl BrokerContext {
         }
     }
 
-    /// The addresses to which [`Self::route`] would relay for these bundles without a wait.
+    /// The addresses to which [`Self::route`] would relay for these bundles of a topic without a wait.
     pub fn relay_addresses(
         &self,
         session: &Session,
         protocol: &'static str,
+        topic: &Topic,
         bundles: BTreeSet<Bundle>,
     ) -> BTreeMap<Bundle, String> {
         let mut owners = self.ownership.settled_owners(bundles);
         let mut relayed_to: BTreeSet<String> = owners.values().cloned().collect();
-        relayed_to.retain(|to| !session.is_relayed() && is_unreachable(self, protocol, to));
+        relayed_to.retain(|to| {
+            !session.is_relayed() && (self.is_diskless(topic) || is_unreachable(self, protocol, to))
+        });
         owners.retain(|_, address| relayed_to.contains(address.as_str()));
         owners
     }
@@ -424,7 +454,9 @@ impl BrokerContext {
             SegmentLocation::Here(segment) => return Ok(RouteToOwner::Local(segment)),
             SegmentLocation::Elsewhere(owner) => owner,
         };
-        match !session.is_relayed() && is_unreachable(self, protocol, &owner.address) {
+        let relays =
+            || is_unreachable(self, protocol, &owner.address) || self.is_diskless_id(id.topic);
+        match !session.is_relayed() && relays() {
             true => Ok(RouteToOwner::Remote(OwningBroker { segment: id, address: owner.address })),
             false => Err(not_owner(id, &owner)),
         }

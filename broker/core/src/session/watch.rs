@@ -17,9 +17,10 @@ impl Session {
             let connection = self.connection.for_request();
             let slot = self.counted(self.shared.stream_slot(&connection))?;
             let topic = self.counted(discovery::open(&self.shared, &connection, &request).await)?;
+            let zone = request.zone;
             Ok(self.spawn_watch(connection, slot, |shared, outbox| {
                 Box::pin(async move {
-                    let result = discovery::follow(&shared, topic, &outbox).await;
+                    let result = discovery::follow(&shared, topic, &zone, &outbox).await;
                     outbox.finish(result);
                 })
             }))

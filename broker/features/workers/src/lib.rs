@@ -141,6 +141,7 @@ async fn open_stream<'a>(
         create_if_missing: open.create_topic,
         action: "consume".to_owned(),
         subscription: open.subscription.clone(),
+        ..WatchRequest::default()
     };
     let mut layouts = session.watch(watch).await?;
     let segments = layouts.try_next().await?.ok_or_else(shutting_down)?.owners.len();

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! placement   a bundle's preferred owner, and when a dead owner's bundle may be taken (pure)
+//! zones       the broker that a zone's clients use for a diskless topic (pure)
 //! pins        the bundles that the load balancer has placed (pure)
 //! members     a cache of the registered brokers and their claims, used for hints
 //! find        locates a segment, here or at another broker
@@ -60,6 +61,7 @@ mod unavailable;
 mod unload;
 mod unloaded;
 mod unordered;
+mod zones;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -165,7 +165,7 @@ fn may_take(me: &str, vacated: Option<&Vacated>, now: Instant) -> Verdict {
 
 /// The score of a broker for a bundle. All versions must agree, so the function is spelled out: FNV-1a over the id, then the
 /// finalizer of splitmix64 with the bundle mixed in.
-fn score(bundle: Bundle, broker: &str) -> u64 {
+pub(crate) fn score(bundle: Bundle, broker: &str) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325u64;
     for byte in broker.bytes() {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);

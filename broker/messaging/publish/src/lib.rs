@@ -103,10 +103,15 @@ impl Publishing {
     }
 }
 
-/// Whether a stream for another broker's segment is relayed: only if the client asks for it, and never twice (O6). Otherwise the
-/// client is sent to the owner; if it cannot reach the owner it comes back and asks for a relay.
-pub fn relays(connection: &Connection, route: i32) -> bool {
-    route == i32::from(Route::Relay) && !connection.is_relayed()
+/// Whether a stream for another broker's segment is relayed: if the client asks for it, or leaves the choice and the topic is
+/// diskless, but never twice (O6). Otherwise the client is sent to the owner; if it cannot reach that it comes back and asks for a relay.
+pub fn relays(core: &SharedContext, connection: &Connection, topic: &Topic, route: i32) -> bool {
+    !connection.is_relayed()
+        && match Route::try_from(route) {
+            Ok(Route::Relay) => true,
+            Ok(Route::Auto | Route::Unspecified) => core.is_diskless(topic),
+            Ok(Route::Direct) | Err(_) => false,
+        }
 }
 
 /// Checks a batch that goes to no segment.

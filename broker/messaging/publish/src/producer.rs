@@ -165,7 +165,7 @@ impl TopicPublisher<'_> {
         let (found, bundles) = (shared.ownership.used_all(&ids), shared.catalog.bundles());
         let absent = found.iter().zip(&ids).filter(|(loaded, _)| loaded.is_none());
         let absent = absent.map(|(_, id)| id.bundle(bundles)).collect();
-        let addresses = self.publishing.core.relay_addresses(self.session, protocol, absent);
+        let addresses = shared.relay_addresses(self.session, protocol, &self.topic, absent);
         let producers = found.into_iter().zip(ids).map(|(loaded, id)| {
             self.topic.segment(id.segment).ok()?;
             Some(match loaded {

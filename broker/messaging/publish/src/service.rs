@@ -97,7 +97,9 @@ pub(crate) async fn serve(
                     open_stream(shared, connection, segment, opening, inbound, outbox).await?;
                 Ok(stream.map(Box::new))
             }
-            SegmentLocation::Elsewhere(owner) if relays(&connection, open.route) => {
+            SegmentLocation::Elsewhere(owner)
+                if relays(&shared.core, &connection, &topic, open.route) =>
+            {
                 let remote = relay::RemoteSegment { id, owner };
                 relay::publish(&shared.core, &connection, remote, open, inbound, outbox).await?;
                 Ok(None)

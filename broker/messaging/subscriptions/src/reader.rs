@@ -214,7 +214,7 @@ impl Reader {
     ) -> Result<(), Refusal> {
         let served = self.serve(frames, outbox).await;
         let Some(go_away) = self.segment.moved() else { return served };
-        outbox.reply(Reply::GoAway(go_away));
+        outbox.reply(Reply::GoAway(self.shared.core.keeping_zone(self.segment.id(), go_away)));
         Ok(())
     }
 

@@ -123,7 +123,9 @@ async fn open_stream(
     let inbound = known_frames(inbound, open.feature_level).boxed();
     let segment = match shared.core.ownership.find(id).await? {
         SegmentLocation::Here(segment) => segment,
-        SegmentLocation::Elsewhere(owner) if relays(connection, open.route) => {
+        SegmentLocation::Elsewhere(owner)
+            if relays(&shared.core, connection, &topic, open.route) =>
+        {
             let Some(outbox) = outbox else { return Ok(None) };
             drop(source); // the owner parses the original frame
             let remote = relay::RemoteSegment { id, owner };

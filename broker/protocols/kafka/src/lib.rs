@@ -40,6 +40,7 @@ mod share;
 mod topics;
 mod transactions;
 mod users;
+mod zones;
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -5,7 +5,7 @@ use geminga_core::{
     kafka_acl::{DESCRIBE, KafkaResource},
 };
 use geminga_kafka_protocol::{
-    Code,
+    Code, RequestHeader,
     messages::{
         Coordinator, DescribeClusterRequest, DescribeClusterResponse, DescribedBroker,
         FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
@@ -28,8 +28,9 @@ const OF_BROKERS: i8 = 1;
 pub(super) async fn metadata(
     client: &Client,
     request: MetadataRequest,
-    version: i16,
+    header: &RequestHeader,
 ) -> MetadataResponse {
+    let version = header.version;
     if is_for_standby(client, &request) {
         return elsewhere(client, request, version);
     }
@@ -54,11 +55,17 @@ pub(super) async fn metadata(
         }
     }
     let nodes = client.kafka.nodes(&client.session);
+    let named_zone = client.named_zone(header);
     let topics = found.into_iter().map(|(asked, topic)| match topic {
         Ok(topic) => TopicMetadata {
             topic_authorized_operations: client
                 .topic_operations(request.include_topic_authorized_operations, &topic.name),
-            ..described(client, &nodes, &topic, asked.name.filter(|name| !name.is_empty()))
+            ..described(
+                client,
+                (&nodes, named_zone),
+                &topic,
+                asked.name.filter(|name| !name.is_empty()),
+            )
         },
         Err(failure) => TopicMetadata {
             error_code: if failure.passes() { Code::LEADER_NOT_AVAILABLE } else { failure.code },
@@ -124,13 +131,13 @@ async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<T
 
 fn described(
     client: &Client,
-    nodes: &[Node],
+    (nodes, named_zone): (&[Node], &str),
     topic: &Topic,
     name: Option<String>,
 ) -> TopicMetadata {
-    let zones = zones(nodes);
+    let (zones, home) = (zones(nodes), client.kafka.brokers.zone_for(topic, named_zone));
     let partitions = topic.segment_ids().map(|id| {
-        let (leader, replicas) = replicas::of(client, topic, id, (nodes, &zones));
+        let (leader, replicas) = replicas::of(client, topic, id, (nodes, &zones), home);
         PartitionMetadata {
             error_code: leader.map_or(Code::LEADER_NOT_AVAILABLE, |_| Code::NONE),
             partition_index: id.segment.cast_signed(),

@@ -52,6 +52,11 @@ impl Kafka {
         }
     }
 
+    /// The node that serves a diskless topic's partition in this zone.
+    pub(super) fn in_zone(&self, id: SegmentId, zone: &str) -> Option<i32> {
+        self.brokers.in_zone(id, zone).map(|broker| self.node_id(&broker))
+    }
+
     /// The node that serves a partition's consumers in this zone, unless that is its leader.
     pub(super) fn follower(&self, id: SegmentId, zone: &str) -> Option<i32> {
         self.brokers.follower(id, zone).map(|broker| self.node_id(&broker))

@@ -35,15 +35,20 @@ pub(super) fn default_factor(client: &Client) -> i16 {
 
 /// A partition's leader and its replicas, all in sync: the leader, then its followers, which Java's consumer uses only if they are
 /// listed. Others make up the number that was asked for, if any. With fewer brokers the ids repeat, since tools take an unknown id
-/// for a broker that is down.
+/// for a broker that is down. `home` is the client's zone if the topic is diskless.
 pub(super) fn of(
     client: &Client,
     topic: &Topic,
     id: SegmentId,
     (nodes, zones): (&[Node], &BTreeSet<&str>),
+    home: Option<&str>,
 ) -> (Option<i32>, Vec<i32>) {
-    let leader = client.kafka.leader(id);
-    let followers = zones.iter().filter_map(|zone| client.kafka.follower(id, zone));
+    let kafka = &client.kafka;
+    let leader = home.and_then(|zone| kafka.in_zone(id, zone)).or_else(|| kafka.leader(id));
+    let followers = zones.iter().filter_map(|zone| match home {
+        Some(_) => kafka.in_zone(id, zone).filter(|node| Some(*node) != leader),
+        None => kafka.follower(id, zone),
+    });
     let serving: Vec<i32> = leader.into_iter().chain(followers).collect();
     let ids = || nodes.iter().map(|node| node.node_id);
     let first = ids().position(|id| Some(&id) == serving.first()).unwrap_or(0);

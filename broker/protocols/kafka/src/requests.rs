@@ -60,7 +60,7 @@ pub(super) fn answer<'a>(
         Kind::DescribeProducers => by!(transactions::describe_producers, header),
         Kind::DescribeTransactions => by!(transactions::describe),
         Kind::ListTransactions => by!(transactions::list),
-        Kind::Metadata => by!(metadata::metadata, version),
+        Kind::Metadata => by!(metadata::metadata, header),
         Kind::DescribeCluster => by!(metadata::describe_cluster),
         Kind::FindCoordinator => by!(metadata::find_coordinator, version),
         Kind::JoinGroup => by!(groups::join, header),

@@ -173,17 +173,23 @@ pub(crate) fn means_next_batch(
 }
 
 /// The plain and the TLS address for a lookup: with the addressing `owners` the segment's owner, otherwise this broker, or any other
-/// with a listener. Clients need both, and the same port serves both.
+/// with a listener. Clients need both, and the same port serves both. For a diskless topic the owner's place is taken by a broker in
+/// the zone that the client's `listenerName` names, else in this one's.
 #[must_use]
 pub(crate) fn service_urls(
     core: &CoreHandle,
     session: &Session,
-    of: Option<(&Topic, u32)>,
+    of: Option<(&Topic, u32, &str)>,
 ) -> Option<(String, String)> {
     let brokers = core.brokers(PULSAR);
     let owner = of
         .filter(|_| core.config().addressing(PULSAR) == ListenerAddressing::Owners)
-        .and_then(|(topic, segment)| brokers.leader(topic.segment(segment).ok()?));
+        .and_then(|(topic, segment, listener)| {
+            let id = topic.segment(segment).ok()?;
+            let in_zone = |named| brokers.in_zone(id, brokers.zone_for(topic, named)?);
+            // A listener's name may be left from a Pulsar cluster, and mean no zone.
+            in_zone(listener).or_else(|| in_zone("")).or_else(|| brokers.leader(id))
+        });
     urls_of(core, session, owner.as_deref().unwrap_or(brokers.own_id()))
 }
 

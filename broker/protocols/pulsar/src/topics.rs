@@ -146,7 +146,7 @@ async fn count_partitions(client: &Client, request: &pb::Partitions) -> Result<u
 
 pub(crate) async fn lookup(client: Arc<Client>, request: pb::Lookup) {
     let mut response = pb::LookupResponse { request_id: request.request_id, ..Default::default() };
-    match client.retrying(|| locate(&client, &request.topic)).await {
+    match client.retrying(|| locate(&client, &request)).await {
         Ok(urls) => {
             let is_front =
                 client.pulsar.core.config().addressing(PULSAR) == ListenerAddressing::Front;
@@ -164,8 +164,8 @@ pub(crate) async fn lookup(client: Arc<Client>, request: pb::Lookup) {
     client.out.reply(Kind::LookupResponse, &response);
 }
 
-async fn locate(client: &Client, name: &str) -> Result<(String, String), Refusal> {
-    let name = names::resolve_topic(&client.pulsar.core, &client.session(), name).await?;
+async fn locate(client: &Client, request: &pb::Lookup) -> Result<(String, String), Refusal> {
+    let name = names::resolve_topic(&client.pulsar.core, &client.session(), &request.topic).await?;
     let topic = match name.is_coordinator() {
         true => None,
         false => if_exists(client.session().lookup(&name.topic, name.segment()).await)?,
@@ -176,7 +176,7 @@ async fn locate(client: &Client, name: &str) -> Result<(String, String), Refusal
         false => service_urls(
             core,
             &client.session(),
-            topic.as_ref().map(|topic| (topic, name.segment())),
+            topic.as_ref().map(|topic| (topic, name.segment(), request.listener_name())),
         ),
     };
     urls.ok_or_else(|| {

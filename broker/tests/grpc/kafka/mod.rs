@@ -126,6 +126,14 @@ impl Wire {
         self.receive::<R>().await.expect("it is answered")
     }
 
+    pub(crate) async fn ask_as<R: Request>(&mut self, client_id: &str, request: R) -> R::Response {
+        let version = *R::KIND.versions().end();
+        let body = R::KIND.encode(&request, version).into_bytes();
+        let rest = [&[0][..Self::has_tags::<R>()], &body].concat();
+        self.frame_of(Some(client_id), R::KIND as i16, version, &rest).await;
+        self.receive::<R>().await.expect("it is answered")
+    }
+
     /// Asks in an earlier version that has the headers of the latest.
     async fn ask_in<R: Request>(&mut self, version: i16, request: R) -> R::Response {
         self.send_in(version, &request).await;
@@ -153,7 +161,7 @@ impl Wire {
         (answer.error_code, answer.base_offset)
     }
 
-    async fn produce(&mut self, topic: &str, index: i32, batch: Bytes) -> (Code, i64) {
+    pub(crate) async fn produce(&mut self, topic: &str, index: i32, batch: Bytes) -> (Code, i64) {
         self.send(&produce(topic, index, batch)).await;
         self.produced().await
     }
@@ -211,7 +219,7 @@ fn produce(topic: &str, index: i32, batch: Bytes) -> ProduceRequest {
     }
 }
 
-fn fetch(topic: &str, from: &[(i32, i64)], max_wait_ms: i32) -> FetchRequest {
+pub(crate) fn fetch(topic: &str, from: &[(i32, i64)], max_wait_ms: i32) -> FetchRequest {
     let wanted = |&(partition, fetch_offset): &(i32, i64)| FetchPartition {
         partition,
         fetch_offset,
@@ -250,12 +258,12 @@ fn batch(sequence: Option<i32>, values: &[&str], compression: Compression) -> By
     bytes.freeze()
 }
 
-fn plain(values: &[&str]) -> Bytes {
+pub(crate) fn plain(values: &[&str]) -> Bytes {
     batch(None, values, Compression::None)
 }
 
 /// Offsets and values, as that implementation reads them.
-fn values(fetched: &FetchedPartition) -> Vec<(i64, String)> {
+pub(crate) fn values(fetched: &FetchedPartition) -> Vec<(i64, String)> {
     let sets = RecordBatchDecoder::decode_all(&mut Bytes::from(fetched.records.0.concat()))
         .expect("batches");
     let text =

@@ -27,7 +27,7 @@ pub(super) async fn partitions(
 }
 
 async fn lookup(wire: &mut Wire, topic: String) -> pb::LookupResponse {
-    let request = pb::Lookup { topic, request_id: 0 };
+    let request = pb::Lookup { topic, ..Default::default() };
     wire.ask(Kind::Lookup, &request, Kind::LookupResponse).await.expect("a response")
 }
 

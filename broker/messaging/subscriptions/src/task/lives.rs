@@ -122,7 +122,8 @@ impl DispatcherTask {
                 Ending::Left => true,
                 Ending::TimeOver => false,
                 Ending::Moved => {
-                    member.push(Reply::GoAway(self.segment.moved().unwrap_or_default()));
+                    let (id, moved) = (self.segment.id(), self.segment.moved().unwrap_or_default());
+                    member.push(Reply::GoAway(self.shared.core.keeping_zone(id, moved)));
                     false
                 }
             };

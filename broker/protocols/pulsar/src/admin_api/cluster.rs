@@ -43,10 +43,11 @@ pub(super) async fn lookup(asked: &Asked<'_>, name: &PulsarTopic) -> Answer {
         Err(refusal) if refusal.reason == Reason::TopicNotFound => None,
         Err(refusal) => return Err(refusal.into()),
     };
+    let listener = asked.parameter("listenerName").unwrap_or_default();
     let urls = service_urls(
         asked.core,
         asked.session,
-        topic.as_ref().map(|topic| (topic, name.segment())),
+        topic.as_ref().map(|topic| (topic, name.segment(), listener)),
     );
     let (plain, tls) = urls.ok_or_else(|| {
         let message = "this broker has no listener for Pulsar clients: set pulsar.listen";

@@ -163,7 +163,7 @@ pub(super) async fn open(
         }
         false => creating(request, from_earliest, again.clone()),
     };
-    if sought.is_some() && may_reconnect_elsewhere(client) {
+    if sought.is_some() && may_reconnect_elsewhere(&log) {
         Box::pin(delete_if_unused(&log, &subscription)).await; // see `leave_position`
     }
     if !is_reader && let Some(from) = from {
@@ -265,18 +265,17 @@ fn creating(request: &pb::Subscribe, from_earliest: bool, open: OpenConsume) -> 
     }
 }
 
-fn may_reconnect_elsewhere(client: &Client) -> bool {
-    let core = &client.pulsar.core;
-    core.config().addressing(PULSAR) == ListenerAddressing::Front
-        && core.brokers(PULSAR).list().len() > 1
+fn may_reconnect_elsewhere(log: &Log) -> bool {
+    let core = &log.client.pulsar.core;
+    let brokers = core.brokers(PULSAR);
+    let is_front = core.config().addressing(PULSAR) == ListenerAddressing::Front;
+    (is_front || brokers.all_serve(log.partition.segment.topic)) && brokers.list().len() > 1
 }
 
 /// A reader reconnects after a seek, and does not name a time again. In case it reaches another broker, its position waits in the
 /// non-durable subscription that it names, which it then continues as a consumer.
 pub(super) async fn leave_position(reader: &Consumer, to: ReadFrom) -> Result<(), Refusal> {
-    if !may_reconnect_elsewhere(&reader.log.client)
-        || SubscriptionName::parse(&reader.named).is_err()
-    {
+    if !may_reconnect_elsewhere(&reader.log) || SubscriptionName::parse(&reader.named).is_err() {
         return Ok(());
     }
     let kind = SubscriptionType::Exclusive.into();
