@@ -159,6 +159,10 @@ pub struct BrokerSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub zones: Vec<String>,
+    /// Whether the listeners' Services send a client to a broker of its own zone, if that has one. It keeps the payloads of diskless
+    /// topics in their zone, and needs Kubernetes 1.31. Brokers are then loaded as unevenly as the clients are spread.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prefer_client_zone: bool,
     /// Settings of the brokers by key, such as log.level. Settings that another field sets are refused.
     #[serde(default, skip_serializing_if = "Fields::is_empty")]
     pub config: Fields,
@@ -177,6 +181,7 @@ impl Default for BrokerSpec {
             http_hosts: Vec::new(),
             node_selector: BTreeMap::new(),
             zones: Vec::new(),
+            prefer_client_zone: false,
             config: Fields::default(),
             pod_template: Fields::default(),
         }

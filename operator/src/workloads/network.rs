@@ -42,6 +42,10 @@ pub(super) fn exposed(
     if let Some(port) = options.node_port {
         fields["ports"][0]["nodePort"] = json!(port);
     }
+    if spec.brokers.prefer_client_zone {
+        // The later name PreferSameZone means the same, but Kubernetes refuses it before 1.34.
+        fields["trafficDistribution"] = json!("PreferClose");
+    }
     if !spec.ip_families.is_empty() {
         let is_dual = spec.ip_families.len() > 1;
         fields["ipFamilies"] = json!(spec.ip_families);
@@ -79,4 +83,23 @@ pub(crate) fn check_exposure(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_prefers_the_zone_of_its_client_only_if_the_spec_says_so() {
+        for (brokers, distribution) in [
+            (json!({"zones": ["a", "b", "c"]}), Value::Null),
+            (json!({"preferClientZone": true}), json!("PreferClose")),
+        ] {
+            let etcd = json!({"endpoints": ["http://127.0.0.1:1"]});
+            let spec = json!({"image": "geminga:1", "etcd": etcd, "brokers": brokers});
+            let spec: GemingaClusterSpec = serde_json::from_value(spec).expect("a spec");
+            let service = exposed(json!({}), &ServiceSpec::default(), &spec);
+            assert_eq!(service["spec"]["trafficDistribution"], distribution);
+        }
+    }
 }
