@@ -264,7 +264,10 @@ impl Standalone {
                 generation: cluster.generation,
                 message_bytes_max: settings.broker.amqp.message_bytes,
                 catch_up_bytes_per_second_min: settings.catch_up_bytes_per_second_min,
-                ..settings.memory.standalone_ledgers()
+                ..crate::roles::with_staged_ledgers(
+                    settings.memory.standalone_ledgers(),
+                    &settings.broker.diskless,
+                )
             },
             metrics: registry.with(ManagedLedgerMetrics::register),
             cold,

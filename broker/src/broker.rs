@@ -9,6 +9,7 @@ use geminga_core::{
     BrokerCore, BrokerParts, BrokerStartError, ClientCredentials, HeldResources, WireProtocol,
     config::{AMQP, AMQP_MANAGEMENT, KAFKA, PULSAR, ROCKETMQ},
 };
+use geminga_diskless::Diskless;
 use geminga_exchanges::{ExchangeMetrics, ExchangeServices, Exchanges};
 use geminga_gateway::{GatewayServices, OtherRoutes};
 use geminga_grpc::{Foreign, GrpcServices, Health, HttpPort, PlainHttp};
@@ -106,6 +107,7 @@ impl Broker {
         parts: BrokerParts,
         metrics: ProtocolMetrics,
     ) -> Result<Self, BrokerStartError> {
+        Diskless::install(&parts.managed);
         let starting = BrokerCore::start(parts, geminga_maintenance::tier::apply_policies).await?;
         let features = match Features::start(&starting, metrics.features).await {
             Ok(features) => features,
@@ -150,7 +152,8 @@ impl Broker {
             RelayService::server(handle.clone(), features.publishing.clone(), kafka.clone());
         let routes =
             SegmentsService::routes(Arc::clone(&features), Arc::clone(&pulsar), Arc::clone(&amqp))
-                .add_service(relay);
+                .add_service(relay)
+                .add_service(features.diskless.server());
         let routes = geminga_exchanges::grpc_routes(&handle, &exchanges, routes);
         let routes = geminga_mirror::grpc_routes(&handle, &mirrors, routes);
         let of_grpc = services!(features => GrpcServices {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use geminga_admin::{AccessControl, Admin, AdminMetrics};
 use geminga_core::{BrokerStartError, LEASE_DEADLINE, StartingCore, context::SharedContext};
+use geminga_diskless::{Diskless, DisklessMetrics};
 use geminga_groups::ConsumerGroups;
 use geminga_half_messages::{HalfMessages, HalfMetrics};
 use geminga_inspect::{Inspector, InspectorMetrics};
@@ -32,6 +33,7 @@ geminga_runtime::metrics! {
         pub inspector: InspectorMetrics;
         pub standby: StandbyMetrics;
         pub admin: AdminMetrics;
+        pub diskless: DisklessMetrics;
     }
 }
 
@@ -54,6 +56,7 @@ geminga_runtime::thread_safe! {
         pub standby: Arc<StandbyService>,
         pub admin: Arc<Admin>,
         pub access: Arc<AccessControl>,
+        pub(crate) diskless: Arc<Diskless>,
     }
 }
 
@@ -78,6 +81,7 @@ impl Features {
         features.transactions.start();
         features.registry.start();
         features.maintenance.start_storage_tasks(starting.lease());
+        features.diskless.start();
         Ok(features)
     }
 
@@ -123,6 +127,7 @@ impl Features {
                 metrics.admin,
             ),
             access: AccessControl::new(core),
+            diskless: Diskless::new(core, metrics.diskless),
             transactions,
             registry,
             publishing,

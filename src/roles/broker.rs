@@ -75,7 +75,7 @@ pub(crate) async fn run(settings: Effective, global: &Global) -> Result<(), Fail
         clock: process.clock.clone(),
         random: process.random.fork(),
         tasks: process.tasks.child("segments"),
-        config: segments,
+        config: super::with_staged_ledgers(segments, &config.diskless),
         metrics: process.registry.with(ManagedLedgerMetrics::register),
         cold,
     });

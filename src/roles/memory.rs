@@ -146,6 +146,11 @@ impl Memory {
         limits.schemas_bytes_max = self.share(8, 16, 1024);
         limits.inboxes_bytes_max = self.share(8, 24, 1024);
         limits.relay_bytes_max = self.share(32, 32, 512);
+        let diskless = &mut config.diskless;
+        diskless.cache_bytes = self.share(16, 16, 2048);
+        diskless.buffer_bytes = self.share(32, 8, 512);
+        // A larger object would be fetched in ranges.
+        diskless.object_bytes = diskless.object_bytes.min(diskless.cache_bytes / 4);
     }
 
     pub(crate) fn managed_ledgers(self) -> ManagedLedgerConfig {
@@ -378,7 +383,7 @@ mod tests {
 
     /// The manual's name of each buffer, its size, and the limit for one of its users.
     fn buffers(memory: Memory) -> Vec<(&'static str, u64, String)> {
-        let limits = broker(memory).limits;
+        let BrokerConfig { limits, diskless, .. } = broker(memory);
         let (caches, ledgers) = (memory.managed_ledgers(), memory.ledger_client());
         let per = |bytes: u64, user: &str| format!("; {} per {user}", bytes / MIB);
         vec![
@@ -432,6 +437,16 @@ mod tests {
             (
                 "uploads to tiered storage, unless [`tier.uploads_max`](../operate/tiering.md#concurrent-uploads) is set",
                 caches.offload_bytes,
+                String::new(),
+            ),
+            (
+                "staging objects of diskless topics that were uploaded or fetched in the last 30 s; half as much during the alarm",
+                diskless.cache_bytes,
+                String::new(),
+            ),
+            (
+                "payloads of diskless topics that wait for their upload, which copies them; reads of staging objects take one and a half times as much again",
+                diskless.buffer_bytes,
                 String::new(),
             ),
         ]

@@ -54,7 +54,7 @@ use crate::settings::{Effective, Reader, SettingsError};
 pub(crate) use broker::feature_level_max;
 pub(crate) use listeners::listeners;
 pub(crate) use memory::Memory;
-pub(crate) use protocols::configure_protocols;
+pub(crate) use protocols::{configure_protocols, with_staged_ledgers};
 
 /// The interval at which a waiting process logs what it is waiting for.
 const WAIT_NOTE: Duration = Duration::from_secs(5);

@@ -1,10 +1,12 @@
-//! Reads the settings of Kafka, Pulsar and AMQP, apart from their listeners, for a broker or a standalone.
+//! Reads the settings of Kafka, Pulsar and AMQP, apart from their listeners, and those of diskless topics, for a broker or a standalone.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use geminga_broker::{
-    BrokerConfig,
-    config::{AmqpConfig, BrokerLimits, KafkaProtocolConfig, PulsarConfig, SEGMENTS_MAX},
+    BrokerConfig, ManagedLedgerConfig,
+    config::{
+        AmqpConfig, BrokerLimits, DisklessConfig, KafkaProtocolConfig, PulsarConfig, SEGMENTS_MAX,
+    },
 };
 use geminga_proto::names::NamespaceName;
 
@@ -19,6 +21,7 @@ pub(crate) fn configure_protocols(
     config.kafka = kafka_config(settings)?;
     config.limits.segments_max = segments_max(settings)?;
     config.pulsar = pulsar_config(settings)?;
+    configure_diskless(settings, &mut config.diskless)?;
     config.amqp.namespace = namespace(settings, "amqp.namespace")?;
     config.amqp.consumer_timeout = settings.time("amqp.consumer_timeout_ms")?;
     if config.amqp.consumer_timeout < Duration::from_secs(1) {
@@ -33,6 +36,30 @@ pub(crate) fn configure_protocols(
     if config.spill_dir.as_ref().is_some_and(|directory| !directory.is_dir()) {
         return Err(settings.invalid("amqp.spill_dir", "expected a directory that exists"));
     }
+    Ok(())
+}
+
+/// Gives the log the age of ledgers with references. Their copies on bookies outlast their consolidation by no more than that.
+pub(crate) fn with_staged_ledgers(
+    config: ManagedLedgerConfig,
+    diskless: &DisklessConfig,
+) -> ManagedLedgerConfig {
+    let staged_delete_lag = config.staged_delete_lag.min(diskless.ledger_age);
+    ManagedLedgerConfig { staged_ledger_age: diskless.ledger_age, staged_delete_lag, ..config }
+}
+
+fn configure_diskless(
+    settings: &Effective,
+    config: &mut DisklessConfig,
+) -> Result<(), SettingsError> {
+    let time = |key, milliseconds: RangeInclusive<u128>, expected| match settings.time(key)? {
+        time if milliseconds.contains(&time.as_millis()) => Ok(time),
+        _ => Err(settings.invalid(key, format!("expected a time from {expected}"))),
+    };
+    // A longer wait for a receipt would make clients repeat their requests.
+    config.linger = time("diskless.linger_ms", 1..=1_000, "1ms to 1s")?;
+    config.generation_interval = time("diskless.generation_ms", 100..=3_600_000, "100ms to 1h")?;
+    config.ledger_age = time("diskless.ledger_ms", 100..=3_600_000, "100ms to 1h")?;
     Ok(())
 }
 

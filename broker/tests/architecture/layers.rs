@@ -48,3 +48,8 @@ fn a_module_of_the_exchanges_uses_only_lower_layers() {
 fn a_module_of_the_mirror_uses_only_lower_layers() {
     check_layers("features/mirror");
 }
+
+#[test]
+fn a_module_of_the_diskless_topics_uses_only_lower_layers() {
+    check_layers("features/diskless");
+}

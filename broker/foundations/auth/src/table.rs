@@ -26,7 +26,8 @@ use geminga_proto::{
         UpdateTopicRequest, VerifyTierRequest, WhoAmIRequest,
     },
     internal::v1::{
-        AwaitTopologyRequest, PresenceRequest, ReportRequest, SegmentRequest, WatchEndsRequest,
+        AwaitTopologyRequest, PresenceRequest, ReadStagedRequest, ReportRequest, SegmentRequest,
+        WatchEndsRequest,
     },
     names::{NamespaceName, SubscriptionName, TenantName, TopicName},
     v1::{
@@ -197,6 +198,7 @@ table! {
     PresenceRequest             => |_r| Serve,   cluster();
     AwaitTopologyRequest        => |_r| Serve,   cluster();
     WatchEndsRequest            => |_r| Serve,   cluster();
+    ReadStagedRequest           => |_r| Serve,   cluster();
     ReportRequest               => |_r| Serve,   cluster();
     SegmentRequest              => |_r| Serve,   cluster();
     ReadMetrics                 => |_r| List,     cluster();

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{
     TryFutureExt,
     future::{Either, ErrInto},
@@ -22,9 +23,9 @@ use geminga_proto::{
     admin::v1::{ListQueuesRequest, Queue, TierProgress, amqp_client::AmqpClient},
     ids::SegmentId,
     internal::v1::{
-        AwaitTopologyRequest, ReportReply, ReportRequest, SegmentReply, SegmentRequest,
-        kafka_relay_client::KafkaRelayClient, segment_request::Verb,
-        segments_client::SegmentsClient,
+        AwaitTopologyRequest, ReadStagedRequest, ReportReply, ReportRequest, SegmentReply,
+        SegmentRequest, kafka_relay_client::KafkaRelayClient, segment_request::Verb,
+        segments_client::SegmentsClient, staged_payloads_client::StagedPayloadsClient,
     },
     reason::Reason,
     v1::{publisher_client::PublisherClient, subscriber_client::SubscriberClient},
@@ -217,6 +218,29 @@ impl PeerConnections {
             SegmentsClient::new(self.channel(address, &TenantAccount::default()).await?);
         let answer = client.await_topology(request).await;
         answer.map(drop).map_err(|status| self.failed(address, &status))
+    }
+
+    /// Asks the broker at this address for the payloads of references that it has sent (DL6).
+    ///
+    /// # Errors
+    /// BUSY if it no longer has them; as [`Self::ask`].
+    #[boxed]
+    pub async fn read_staged(
+        &self,
+        address: &str,
+        request: ReadStagedRequest,
+    ) -> Result<Vec<Bytes>, Refusal> {
+        let mut client =
+            StagedPayloadsClient::new(self.channel(address, &TenantAccount::default()).await?)
+                .max_decoding_message_size(self.limits.frame_bytes_max());
+        match client.read(request).await {
+            Ok(answer) => Ok(answer.into_inner().payloads),
+            // The connection is sound.
+            Err(status) if status.code() == Code::NotFound => {
+                Err(Refusal::new(Reason::Busy, status.message()))
+            }
+            Err(status) => Err(self.failed(address, &status)),
+        }
     }
 
     /// Asks the broker at this address for a page of AMQP queues.

@@ -103,6 +103,7 @@ async fn every_request_is_allowed_to_just_those_whom_the_matrix_names_directly_r
         let service = match method.parent_service().name() {
             "Schemas" => "Schemas.",
             "HalfMessages" => "Half.",
+            "StagedPayloads" => "Staged.",
             _ => "",
         };
         let name = format!("{service}{}", method.name());
