@@ -452,6 +452,24 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Concurrent uploads to the object store, at most 50, each with up to 74MiB of memory; 0: as many as fit into a twelfth of memory.limit_bytes, from 1 to 6",
     ),
     setting(
+        "diskless.linger_ms",
+        Broker,
+        "250",
+        "Time for which a broker gathers the payloads of diskless topics before it uploads them, at most 1 s; a shorter one costs more requests to the object store",
+    ),
+    setting(
+        "diskless.ledger_ms",
+        Broker,
+        "300000",
+        "Age at which a ledger of a diskless topic is closed and rewritten to tiered storage, which frees its staging objects",
+    ),
+    setting(
+        "diskless.generation_ms",
+        Broker,
+        "120000",
+        "Interval at which a new generation of staging objects begins, and unused generations are deleted",
+    ),
+    setting(
         "backup.url",
         Broker,
         "",
@@ -767,6 +785,7 @@ impl Setting {
                                 | "pulsar"
                                 | "amqp"
                                 | "rocketmq"
+                                | "diskless"
                                 | "cluster",
                             _
                         ))
