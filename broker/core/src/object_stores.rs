@@ -9,9 +9,11 @@ use geminga_base::{errors::Refusal, storage_errors, store_watch::read_all};
 use geminga_managed_ledger::{
     ColdStorage, TierError, marker,
     marker::{Contents, Purpose, Record},
+    staging,
 };
 use geminga_metadata::{
-    Compare, KeyValue, LeaseKeeper, Op, SharedStore, Txn, TxnOutcome, keys, keys::ParsedKey,
+    Compare, KeyValue, LeaseKeeper, Op, RangeRequest, SharedStore, Txn, TxnOutcome, keys,
+    keys::ParsedKey,
 };
 use geminga_proto::Feature;
 use geminga_runtime::{boxed, tasks::Tasks};
@@ -166,7 +168,7 @@ impl Voter {
         let allows =
             |contents| may_adopt(recorded.as_ref(), self.purpose, &own.url, support, contents);
         // The search for objects may read all ledger lists, so it is skipped if no result would help.
-        if allows(Contents::Found) && allows(self.contents().await?) {
+        if allows(Contents::Found) && allows(self.contents(recorded.as_ref()).await?) {
             return Ok(own.clone());
         }
         match recorded {
@@ -176,11 +178,23 @@ impl Voter {
         }
     }
 
-    async fn contents(&self) -> Result<Contents, TierError> {
+    async fn contents(&self, recorded: Option<&Record>) -> Result<Contents, TierError> {
+        // Before a store is recorded, a pin may be ahead of the first upload.
+        let is_known = recorded.is_some_and(|recorded| !recorded.url.is_empty());
+        if self.purpose == Purpose::Tier && is_known && self.lacks_staging_objects().await? {
+            return Ok(Contents::LacksMessages);
+        }
         match (self.purpose, &self.shared.config.backups) {
             (Purpose::Backup, Some(backups)) => backups.storage.contents(self.store()).await,
             _ => self.shared.ownership.managed().tier_contents().await,
         }
+    }
+
+    /// Whether ledgers may refer to staging objects (DL2), and this store has none.
+    async fn lacks_staging_objects(&self) -> Result<bool, TierError> {
+        let pins = RangeRequest { prefix: keys::staging_pins(), after: None, limit: 1, at: None };
+        Ok(!self.store().range(pins).await?.items.is_empty()
+            && self.cold.folders(staging::FOLDER).await?.is_empty())
     }
 
     /// Publishes this broker's vote, or withdraws it.

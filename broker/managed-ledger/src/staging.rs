@@ -7,6 +7,9 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
 use geminga_proto::ids::{LedgerId, SegmentId};
 
+/// The folder of all staging objects in the cluster's object store.
+pub const FOLDER: &str = "staging";
+
 /// A smaller payload stays in its entry: its reference would save too little.
 pub const PAYLOAD_BYTES_MIN: usize = 256;
 

@@ -287,3 +287,18 @@ async fn a_restore_that_needs_the_tier_takes_no_other_store_for_it_unless_a_loss
     let parts = SalvageParts { accept_loss: true, ..cluster.begin_restore(&backup).await };
     assert!(!Box::pin(restore::finish(parts)).await.expect("restored").is_loss_known());
 }
+
+#[tokio::test]
+async fn a_store_without_staging_objects_is_not_adopted_while_a_ledger_may_refer_to_some() {
+    let (old, new) = (Directory::new(), Directory::new());
+    let mut cluster = Cluster::start_as(old.as_tier()).await;
+    old.until_adopted(&cluster, Purpose::Tier).await;
+    cluster.kill().await;
+    let pin = keys::staging_pin(geminga_proto::ids::LedgerId(1));
+    cluster.store.txn(Txn::new().then(Op::put(pin, vec![0_u8; 8]))).await.expect("written");
+    cluster.start_broker(new.as_tier()).await;
+    eventually("it alerts", async || cluster.metric(WRONG) == 1).await;
+    let object = "staging/0000000000000000/0000000000000000-0000000000000000";
+    new.cold().put(object, "payload".into()).await.expect("copied");
+    new.until_adopted(&cluster, Purpose::Tier).await;
+}

@@ -5,10 +5,10 @@
 //! ```
 //! A topic's folder is such a number too, so the janitor and a restore never take `staging` for one.
 
-use geminga_managed_ledger::staging::ObjectId;
+use geminga_managed_ledger::staging::{self, ObjectId};
 
 /// The folder of all staging objects.
-pub(crate) const PREFIX: &str = "staging";
+pub(crate) const PREFIX: &str = staging::FOLDER;
 
 /// The folder of one generation.
 pub(crate) fn folder(generation: u64) -> String {
