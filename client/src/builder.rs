@@ -93,6 +93,7 @@ pub struct ClientBuilder {
     wait_for_server: Duration,
     heartbeat: Interval,
     always_relay: bool,
+    zone: Option<String>,
 }
 
 impl Client {
@@ -108,6 +109,7 @@ impl Client {
             wait_for_server: Duration::ZERO,
             heartbeat: Interval::default(),
             always_relay: false,
+            zone: None,
         }
     }
 
@@ -398,16 +400,26 @@ impl ClientBuilder {
         self
     }
 
+    /// The client's availability zone. Streams of a diskless topic go to brokers there. Default: the environment variable
+    /// `GEMINGA_ZONE`. Without one, or if it is empty, the zone is that of the configured server.
+    #[must_use]
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.zone = Some(zone.into());
+        self
+    }
+
     /// Builds the client.
     ///
     /// # Errors
     /// The server's address is invalid, a token or certificate is unusable, or the wait for the server timed out.
     pub async fn build(self) -> Result<Client, Error> {
+        let zone = self.zone.clone().or_else(|| std::env::var("GEMINGA_ZONE").ok());
         let connections = Connections::new(
             &self.server,
             self.named_by.clone(),
             &self.credentials,
             self.always_relay,
+            zone.unwrap_or_default(),
         )?;
         let random = self.random.clone().unwrap_or_else(Random::from_os);
         if !self.wait_for_server.is_zero() {

@@ -90,6 +90,8 @@ struct Inner {
     bearer: Bearer,
     /// No owner is dialed.
     always_relay: bool,
+    /// Empty if it is unknown.
+    zone: String,
     /// The version of the client certificate with which the channels were opened.
     certificate: AtomicU64,
     channels: Mutex<BTreeMap<To, Vec<Pooled>>>,
@@ -223,6 +225,7 @@ impl Connections {
         named_by: Option<String>,
         credentials: &Credentials,
         always_relay: bool,
+        zone: String,
     ) -> Result<Self, Error> {
         let dialer = Dialer::parse(server, named_by, credentials)?;
         let (bearer, certificate) = (credentials.bearer()?, dialer.certificate().into());
@@ -231,11 +234,16 @@ impl Connections {
             dialer,
             bearer,
             always_relay,
+            zone,
             certificate,
             channels,
             streams_max,
             held_schemas: HeldSchemas::default(),
         })))
+    }
+
+    pub(crate) fn zone(&self) -> &str {
+        &self.0.zone
     }
 
     pub(crate) fn held_schemas(&self) -> &HeldSchemas {
@@ -602,8 +610,9 @@ mod tests {
 
     #[tokio::test]
     async fn many_addresses_of_owners_leave_the_channels_to_the_configured_servers_alone() {
-        let connections = Connections::new("127.0.0.1:1", None, &Credentials::default(), false)
-            .expect("an address");
+        let connections =
+            Connections::new("127.0.0.1:1", None, &Credentials::default(), false, String::new())
+                .expect("an address");
         let (_, _place) = connections.for_stream(&To::Any);
         let known = || connections.0.channels.lock().len();
         for owner in 0..ADDRESSES_MAX {
@@ -617,8 +626,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_takes_so_many_streams_and_one_more_is_made_for_the_next() {
-        let connections = Connections::new("127.0.0.1:1", None, &Credentials::default(), false)
-            .expect("an address");
+        let connections =
+            Connections::new("127.0.0.1:1", None, &Credentials::default(), false, String::new())
+                .expect("an address");
         let count = || connections.0.channels.lock()[&To::Any].len();
         let mut places: Vec<_> =
             (0..=STREAMS_MAX).map(|_| connections.for_stream(&To::Any).1).collect();

@@ -106,6 +106,7 @@ impl LayoutWatch {
             create_if_missing,
             action: action.to_owned(),
             subscription: subscription.map(ToString::to_string).unwrap_or_default(),
+            zone: connections.zone().to_owned(),
         };
         let mut backoff = Backoff::new(random.clone());
         let mut refusal = LastRefusal::default();

@@ -1,11 +1,13 @@
 package geminga
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -39,6 +41,9 @@ type Options struct {
 	Heartbeat time.Duration
 	// Logger hears of broken streams (debug), and of failed sends, rejected messages and failed handlers (warn). Default: [slog.Default].
 	Logger *slog.Logger
+	// Zone is the client's availability zone. Streams of a diskless topic go to brokers there. Default: the environment variable
+	// GEMINGA_ZONE, or else the zone of the configured server.
+	Zone string
 }
 
 // Client holds the connections to one server or cluster.
@@ -47,6 +52,7 @@ type Client struct {
 	log         *slog.Logger
 	openTimeout time.Duration
 	heartbeat   time.Duration
+	zone        string
 	metrics     *instruments
 
 	// ctx ends whatever is still running when the client is closed.
@@ -76,6 +82,7 @@ func NewClient(servers string, options *Options) (*Client, error) {
 		log:         o.Logger,
 		openTimeout: min(positiveOr(o.OpenTimeout, 30*time.Second), longest),
 		heartbeat:   durationOr(o.Heartbeat, 10*time.Second),
+		zone:        cmp.Or(o.Zone, os.Getenv("GEMINGA_ZONE")),
 		metrics:     newInstruments(),
 		lives:       map[*life]struct{}{},
 		heldIDs:     map[transactionalID]*heldID{},

@@ -120,7 +120,7 @@ func watchLayout(ctx context.Context, l *life, topic, action, subscription strin
 
 // open returns a watch that has delivered a layout.
 func (w *layoutWatch) open(ctx context.Context, l *life, create bool) (*watchLine, *Error) {
-	request := &pb.WatchRequest{Topic: w.topic, CreateIfMissing: create, Action: w.action, Subscription: w.subscription}
+	request := &pb.WatchRequest{Topic: w.topic, CreateIfMissing: create, Action: w.action, Subscription: w.subscription, Zone: l.client.zone}
 	n := startLine[pb.WatchRequest, pb.WatchReply](l, target{watch: true}, pb.Discovery_Watch_FullMethodName, request, 0)
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()

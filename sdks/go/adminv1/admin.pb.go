@@ -926,8 +926,10 @@ type SegmentState struct {
 	// The offsets that forced promotions have skipped: all, and those from `first_offset` on.
 	SkippedOffsets         uint64 `protobuf:"varint,13,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
 	RetainedSkippedOffsets uint64 `protobuf:"varint,14,opt,name=retained_skipped_offsets,json=retainedSkippedOffsets,proto3" json:"retained_skipped_offsets,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// The part of `stored_bytes` that is only in staging objects so far.
+	StagedBytes   uint64 `protobuf:"varint,15,opt,name=staged_bytes,json=stagedBytes,proto3" json:"staged_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SegmentState) Reset() {
@@ -1054,6 +1056,13 @@ func (x *SegmentState) GetSkippedOffsets() uint64 {
 func (x *SegmentState) GetRetainedSkippedOffsets() uint64 {
 	if x != nil {
 		return x.RetainedSkippedOffsets
+	}
+	return 0
+}
+
+func (x *SegmentState) GetStagedBytes() uint64 {
+	if x != nil {
+		return x.StagedBytes
 	}
 	return 0
 }
@@ -5099,7 +5108,9 @@ type SegmentTier struct {
 	NextOffset        uint64                 `protobuf:"varint,9,opt,name=next_offset,json=nextOffset,proto3" json:"next_offset,omitempty"`
 	LastError         string                 `protobuf:"bytes,10,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"` // of the last offload that failed; empty: none
 	// The policies that the owner follows; absent: nothing is trimmed or moved. A change arrives within seconds.
-	InForce       *gemingav1.Policies `protobuf:"bytes,11,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`
+	InForce *gemingav1.Policies `protobuf:"bytes,11,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`
+	// Payload bytes of a diskless topic that are still in staging objects, also those of the open ledger. Not in the other two sizes.
+	BytesStaged   uint64 `protobuf:"varint,12,opt,name=bytes_staged,json=bytesStaged,proto3" json:"bytes_staged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5209,6 +5220,13 @@ func (x *SegmentTier) GetInForce() *gemingav1.Policies {
 		return x.InForce
 	}
 	return nil
+}
+
+func (x *SegmentTier) GetBytesStaged() uint64 {
+	if x != nil {
+		return x.BytesStaged
+	}
+	return 0
 }
 
 // Offloads every closed ledger of the topic now; with `roll` the open one is closed first.
@@ -5944,7 +5962,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x0estandby_mirror\x18\x15 \x01(\tR\rstandbyMirror\x12+\n" +
 	"\x11standby_namespace\x18\x16 \x01(\bR\x10standbyNamespace\x120\n" +
 	"\x14custom_key_placement\x18\x17 \x01(\bR\x12customKeyPlacementB\x15\n" +
-	"\x13_scheduled_messages\"\x91\x04\n" +
+	"\x13_scheduled_messages\"\xb4\x04\n" +
 	"\fSegmentState\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x16\n" +
 	"\x06loaded\x18\x02 \x01(\bR\x06loaded\x12\x14\n" +
@@ -5963,7 +5981,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"summarized\x18\f \x01(\bR\n" +
 	"summarized\x12'\n" +
 	"\x0fskipped_offsets\x18\r \x01(\x04R\x0eskippedOffsets\x128\n" +
-	"\x18retained_skipped_offsets\x18\x0e \x01(\x04R\x16retainedSkippedOffsetsB\x10\n" +
+	"\x18retained_skipped_offsets\x18\x0e \x01(\x04R\x16retainedSkippedOffsets\x12!\n" +
+	"\fstaged_bytes\x18\x0f \x01(\x04R\vstagedBytesB\x10\n" +
 	"\x0e_stable_offset\"\x7f\n" +
 	"\x12CreateTopicRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
@@ -6315,7 +6334,7 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\x11TierStatusRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\"O\n" +
 	"\x12TierStatusResponse\x129\n" +
-	"\bsegments\x18\x01 \x03(\v2\x1d.geminga.admin.v1.SegmentTierR\bsegments\"\xa7\x03\n" +
+	"\bsegments\x18\x01 \x03(\v2\x1d.geminga.admin.v1.SegmentTierR\bsegments\"\xca\x03\n" +
 	"\vSegmentTier\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\rR\asegment\x12\x18\n" +
 	"\aledgers\x18\x02 \x01(\rR\aledgers\x12+\n" +
@@ -6330,7 +6349,8 @@ const file_geminga_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"last_error\x18\n" +
 	" \x01(\tR\tlastError\x12/\n" +
-	"\bin_force\x18\v \x01(\v2\x14.geminga.v1.PoliciesR\ainForce\"?\n" +
+	"\bin_force\x18\v \x01(\v2\x14.geminga.v1.PoliciesR\ainForce\x12!\n" +
+	"\fbytes_staged\x18\f \x01(\x04R\vbytesStaged\"?\n" +
 	"\x13OffloadTopicRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
 	"\x04roll\x18\x02 \x01(\bR\x04roll\")\n" +

@@ -268,7 +268,9 @@ type DiskUsage struct {
 	BookieBytes uint64                 `protobuf:"varint,2,opt,name=bookie_bytes,json=bookieBytes,proto3" json:"bookie_bytes,omitempty"`
 	ObjectBytes uint64                 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
 	// The 10 largest, the largest first. They overlap: a message is deleted once none of them keeps it.
-	Keepers       []*Keeper `protobuf:"bytes,4,rep,name=keepers,proto3" json:"keepers,omitempty"`
+	Keepers []*Keeper `protobuf:"bytes,4,rep,name=keepers,proto3" json:"keepers,omitempty"`
+	// Payload bytes of a diskless topic that are still in staging objects. Not in the other two sizes.
+	StagedBytes   uint64 `protobuf:"varint,5,opt,name=staged_bytes,json=stagedBytes,proto3" json:"staged_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,6 +331,13 @@ func (x *DiskUsage) GetKeepers() []*Keeper {
 		return x.Keepers
 	}
 	return nil
+}
+
+func (x *DiskUsage) GetStagedBytes() uint64 {
+	if x != nil {
+		return x.StagedBytes
+	}
+	return 0
 }
 
 // A reason why messages are stored.
@@ -426,12 +435,13 @@ const file_geminga_admin_v1_disk_usage_proto_rawDesc = "" +
 	"\atenants\x18\x03 \x03(\v2\x1b.geminga.admin.v1.DiskUsageR\atenants\x12-\n" +
 	"\x03sum\x18\x04 \x01(\v2\x1b.geminga.admin.v1.DiskUsageR\x03sum\x12%\n" +
 	"\x0esilent_brokers\x18\x05 \x03(\tR\rsilentBrokers\x12\"\n" +
-	"\rcounted_at_ms\x18\x06 \x01(\x04R\vcountedAtMs\"\x99\x01\n" +
+	"\rcounted_at_ms\x18\x06 \x01(\x04R\vcountedAtMs\"\xbc\x01\n" +
 	"\tDiskUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fbookie_bytes\x18\x02 \x01(\x04R\vbookieBytes\x12!\n" +
 	"\fobject_bytes\x18\x03 \x01(\x04R\vobjectBytes\x122\n" +
-	"\akeepers\x18\x04 \x03(\v2\x18.geminga.admin.v1.KeeperR\akeepers\"\xa6\x01\n" +
+	"\akeepers\x18\x04 \x03(\v2\x18.geminga.admin.v1.KeeperR\akeepers\x12!\n" +
+	"\fstaged_bytes\x18\x05 \x01(\x04R\vstagedBytes\"\xa6\x01\n" +
 	"\x06Keeper\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.geminga.admin.v1.KeeperKindR\x04kind\x12\"\n" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12\x14\n" +

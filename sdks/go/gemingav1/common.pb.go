@@ -1621,8 +1621,10 @@ type Policies struct {
 	DeliverRatesPerSegment *uint64 `protobuf:"varint,41,opt,name=deliver_rates_per_segment,json=deliverRatesPerSegment,proto3,oneof" json:"deliver_rates_per_segment,omitempty"`
 	// 1: the `schema_validation` of this level spares a topic whose subject has no version.
 	ValidationNeedsSchema *uint64 `protobuf:"varint,42,opt,name=validation_needs_schema,json=validationNeedsSchema,proto3,oneof" json:"validation_needs_schema,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// 1: payloads go straight to object storage, and bookies keep references to them. 0 turns that off. Since feature level 18.
+	Diskless      *uint64 `protobuf:"varint,43,opt,name=diskless,proto3,oneof" json:"diskless,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Policies) Reset() {
@@ -1900,6 +1902,13 @@ func (x *Policies) GetValidationNeedsSchema() uint64 {
 	return 0
 }
 
+func (x *Policies) GetDiskless() uint64 {
+	if x != nil && x.Diskless != nil {
+		return *x.Diskless
+	}
+	return 0
+}
+
 var File_geminga_v1_common_proto protoreflect.FileDescriptor
 
 const file_geminga_v1_common_proto_rawDesc = "" +
@@ -1979,7 +1988,7 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\fkeeps_active\x18\t \x01(\bR\vkeepsActiveB\t\n" +
 	"\a_ttl_msB\x17\n" +
 	"\x15_backlog_max_messagesB\x14\n" +
-	"\x12_backlog_max_bytes\"\xcd\x15\n" +
+	"\x12_backlog_max_bytes\"\xfb\x15\n" +
 	"\bPolicies\x12-\n" +
 	"\x10offload_after_ms\x18\x01 \x01(\x04H\x00R\x0eoffloadAfterMs\x88\x01\x01\x123\n" +
 	"\x13offload_above_bytes\x18\x02 \x01(\x04H\x01R\x11offloadAboveBytes\x88\x01\x01\x12'\n" +
@@ -2018,7 +2027,8 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x1atenant_deliver_bytes_per_s\x18  \x01(\x04H\x1fR\x16tenantDeliverBytesPerS\x88\x01\x01\x12>\n" +
 	"\x19publish_rates_per_segment\x18( \x01(\x04H R\x16publishRatesPerSegment\x88\x01\x01\x12>\n" +
 	"\x19deliver_rates_per_segment\x18) \x01(\x04H!R\x16deliverRatesPerSegment\x88\x01\x01\x12;\n" +
-	"\x17validation_needs_schema\x18* \x01(\x04H\"R\x15validationNeedsSchema\x88\x01\x01B\x13\n" +
+	"\x17validation_needs_schema\x18* \x01(\x04H\"R\x15validationNeedsSchema\x88\x01\x01\x12\x1f\n" +
+	"\bdiskless\x18+ \x01(\x04H#R\bdiskless\x88\x01\x01B\x13\n" +
 	"\x11_offload_after_msB\x16\n" +
 	"\x14_offload_above_bytesB\x10\n" +
 	"\x0e_delete_lag_msB\x0f\n" +
@@ -2053,7 +2063,8 @@ const file_geminga_v1_common_proto_rawDesc = "" +
 	"\x1b_tenant_deliver_bytes_per_sB\x1c\n" +
 	"\x1a_publish_rates_per_segmentB\x1c\n" +
 	"\x1a_deliver_rates_per_segmentB\x1a\n" +
-	"\x18_validation_needs_schema*\x82\x01\n" +
+	"\x18_validation_needs_schemaB\v\n" +
+	"\t_diskless*\x82\x01\n" +
 	"\rPayloadFormat\x12\x1e\n" +
 	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15PAYLOAD_FORMAT_NATIVE\x10\x01\x12\x1b\n" +

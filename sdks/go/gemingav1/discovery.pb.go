@@ -30,7 +30,9 @@ type WatchRequest struct {
 	// grant that the client really lacks. Otherwise any role on the topic is enough.
 	Action string `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`
 	// With `consume`: the subscription. Empty for a reader.
-	Subscription  string `protobuf:"bytes,4,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	Subscription string `protobuf:"bytes,4,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	// The client's availability zone, of at most 255 bytes. Empty: that of the broker that is asked.
+	Zone          string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -93,11 +95,19 @@ func (x *WatchRequest) GetSubscription() string {
 	return ""
 }
 
+func (x *WatchRequest) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 type WatchReply struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	TopicId uint64                 `protobuf:"varint,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
 	Layout  *Layout                `protobuf:"bytes,2,opt,name=layout,proto3" json:"layout,omitempty"`
-	// An owner without an address is reached through the broker that answered.
+	// An owner without an address is reached through the broker that answered. For a diskless topic these are brokers of the client's
+	// zone, if it has any. They relay every stream without ROUTE_DIRECT.
 	Owners []*OwnerHint `protobuf:"bytes,3,rep,name=owners,proto3" json:"owners,omitempty"`
 	// Identifies the cluster. An owner's address may lead to another cluster, as a mapped port does. So a client sends a stream's first
 	// frame to an owner only after the response header `geminga-cluster` has given this value, and otherwise uses ROUTE_RELAY. Empty
@@ -337,12 +347,13 @@ var File_geminga_v1_discovery_proto protoreflect.FileDescriptor
 const file_geminga_v1_discovery_proto_rawDesc = "" +
 	"\n" +
 	"\x1ageminga/v1/discovery.proto\x12\n" +
-	"geminga.v1\x1a\x17geminga/v1/common.proto\"\x8c\x01\n" +
+	"geminga.v1\x1a\x17geminga/v1/common.proto\"\xa0\x01\n" +
 	"\fWatchRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12*\n" +
 	"\x11create_if_missing\x18\x02 \x01(\bR\x0fcreateIfMissing\x12\x16\n" +
 	"\x06action\x18\x03 \x01(\tR\x06action\x12\"\n" +
-	"\fsubscription\x18\x04 \x01(\tR\fsubscription\"\x9c\x01\n" +
+	"\fsubscription\x18\x04 \x01(\tR\fsubscription\x12\x12\n" +
+	"\x04zone\x18\x05 \x01(\tR\x04zone\"\x9c\x01\n" +
 	"\n" +
 	"WatchReply\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\x04R\atopicId\x12*\n" +

@@ -167,7 +167,7 @@ class Driver:
 
     async def connect(self, request: Json) -> None:
         names = "servers", "token", "token_file", "ca_file", "cert_file", "key_file", "heartbeat_ms", "open_timeout_ms"
-        self.client = geminga.Client(**options(request, *names))
+        self.client = geminga.Client(**options(request, *names, "zone"))
 
     async def producer(self, request: Json) -> None:
         names = "topic", "name", "compression", "batch_messages_max", "linger_ms", "message_timeout_ms", "memory_bytes"

@@ -16,9 +16,10 @@ use geminga_proto::{
     reason::DOMAIN,
     v1::{
         GoAway, KeyRange, Layout, OwnerHint, Partitioner, SegmentInfo, Split, WatchReply,
-        WatchTopicsReply, WatchTopicsRequest, consume_frame, discovery_server::DiscoveryServer,
-        half_messages_server::HalfMessagesServer, publish_frame, publisher_server::PublisherServer,
-        subscriber_server::SubscriberServer, transactions_server::TransactionsServer,
+        WatchRequest, WatchTopicsReply, WatchTopicsRequest, consume_frame,
+        discovery_server::DiscoveryServer, half_messages_server::HalfMessagesServer, publish_frame,
+        publisher_server::PublisherServer, subscriber_server::SubscriberServer,
+        transactions_server::TransactionsServer,
     },
 };
 use geminga_runtime::{random::Random, tasks::Tasks};
@@ -73,7 +74,7 @@ pub struct Server {
     pub address: String,
     publishes: Mutex<mpsc::Receiver<PublishCall>>,
     consumes: Mutex<mpsc::Receiver<ConsumeCall>>,
-    watches: Mutex<mpsc::Receiver<Out<WatchReply>>>,
+    watches: Mutex<mpsc::Receiver<(WatchRequest, Out<WatchReply>)>>,
     topics: Mutex<mpsc::Receiver<TopicsCall>>,
     calls: Mutex<mpsc::Receiver<Call>>,
     health: HealthReporter,
@@ -221,6 +222,11 @@ impl Server {
 
     /// The next layout watch, answered already.
     pub async fn watch(&self) -> Out<WatchReply> {
+        self.watch_with_request().await.1
+    }
+
+    /// As [`Self::watch`], with the client's request.
+    pub async fn watch_with_request(&self) -> (WatchRequest, Out<WatchReply>) {
         soon(async { self.watches.lock().await.recv().await }).await.expect("it listens")
     }
 }

@@ -22,7 +22,7 @@ use crate::{ConsumeCall, Out, PublishCall, TopicsCall};
 pub(crate) struct Script {
     pub(crate) publishes_in: mpsc::Sender<PublishCall>,
     pub(crate) consumes_in: mpsc::Sender<ConsumeCall>,
-    pub(crate) watches_in: mpsc::Sender<Out<WatchReply>>,
+    pub(crate) watches_in: mpsc::Sender<(WatchRequest, Out<WatchReply>)>,
     pub(crate) topics_in: mpsc::Sender<TopicsCall>,
     pub(crate) calls_in: mpsc::Sender<Call>,
     pub(crate) layout: WatchReply,
@@ -233,10 +233,13 @@ impl Script {
 impl Discovery for Script {
     type WatchStream = ReceiverStream<Result<WatchReply, Status>>;
 
-    async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let (replies, outgoing) = mpsc::channel(10);
         replies.send(Ok(self.layout.clone())).await.map_err(over)?;
-        self.watches_in.send(replies).await.map_err(over)?;
+        self.watches_in.send((request.into_inner(), replies)).await.map_err(over)?;
         Ok(Response::new(ReceiverStream::new(outgoing)))
     }
 

@@ -34,6 +34,14 @@ pub(super) async fn not_owner_leads_to_the_owner(language: Language) {
     assert_eq!(sdk.receive(consumer.opened().await).await.offset(), 0);
 }
 
+pub(super) async fn a_watch_names_the_zone_of_its_client(language: Language) {
+    let server = Server::start().await;
+    let servers = format!("http://{}", server.address);
+    let sdk = Sdk::connect(language, json!({"servers": servers, "zone": "eu-1a"})).await;
+    one_by_one(&sdk, json!({})).await;
+    assert_eq!(server.watch_with_request().await.0.zone, "eu-1a");
+}
+
 pub(super) async fn an_owner_that_cannot_be_dialed_is_reached_by_relay(language: Language) {
     let server = Server::with_layout(1, Some(&nobody())).await;
     let sdk = Sdk::at(language, &server.address).await;

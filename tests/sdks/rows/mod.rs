@@ -120,6 +120,7 @@ rows! {
     }
     Script connecting {
         not_owner_leads_to_the_owner + streams,
+        a_watch_names_the_zone_of_its_client + streams,
         an_owner_that_cannot_be_dialed_is_reached_by_relay + streams,
         an_owner_gets_frames_only_if_it_names_the_same_cluster + streams,
         a_single_call_stays_with_the_configured_server,

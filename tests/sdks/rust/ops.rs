@@ -347,6 +347,7 @@ async fn connect(fields: &Fields) -> Result<Client, Error> {
     let client = set(client, fields.text("token"), |b, token| b.token(token));
     let client = set(client, fields.text("token_file"), |b, path| b.token_file(path));
     let client = set(client, fields.text("ca_file"), |b, path| b.ca_file(path));
+    let client = set(client, fields.text("zone"), |b, zone| b.zone(zone));
     let identity = fields.text("cert_file").zip(fields.text("key_file"));
     let client = set(client, identity, |b, (cert, key)| b.certificate(cert, key));
     let client = set(client, fields.time("heartbeat_ms"), |b, time| b.heartbeat(time));

@@ -46,7 +46,7 @@ func (d *driver) begin(r *request) func() (object, error) {
 		d.client, err = geminga.NewClient(r.Servers, &geminga.Options{
 			Token: r.Token, TokenFile: r.TokenFile, CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile,
 			Heartbeat: r.HeartbeatMs.option(), OpenTimeout: r.OpenTimeoutMs.duration(),
-			Logger: logger(),
+			Logger: logger(), Zone: r.Zone,
 		})
 		return func() (object, error) { return nil, err }
 	case "finish":

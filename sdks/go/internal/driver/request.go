@@ -43,6 +43,7 @@ type request struct {
 	CAFile              string  `json:"ca_file"`
 	CertFile            string  `json:"cert_file"`
 	KeyFile             string  `json:"key_file"`
+	Zone                string  `json:"zone"`
 	HeartbeatMs         *millis `json:"heartbeat_ms"`
 	OpenTimeoutMs       *millis `json:"open_timeout_ms"`
 	BatchMessagesMax    int     `json:"batch_messages_max"`

@@ -1,5 +1,6 @@
 """The asyncio client."""
 
+import os
 import secrets
 from collections.abc import Generator, Iterable, Sequence
 from time import monotonic
@@ -77,6 +78,9 @@ class Client:
 
     It and all that it opens may be used from any task, event loop and thread. A `token` that is a function is called
     for each call and stream on the SDK's thread, and must not block.
+
+    Streams of a diskless topic go to brokers in the availability zone `zone`. Its default is the environment variable
+    `GEMINGA_ZONE`, or else the zone of the configured server.
     """
 
     def __init__(
@@ -91,6 +95,7 @@ class Client:
         server_name: str | None = None,
         heartbeat: float = 10,
         open_timeout: float = 30,
+        zone: str | None = None,
     ) -> None:
         refuse_green_threads()
         texts = servers.split(",") if isinstance(servers, str) else servers
@@ -100,7 +105,8 @@ class Client:
         credentials = Credentials(token, token_file, ca_file, cert_file, key_file, server_name)
         credentials.check(addresses[0].tls)
         heartbeat = check.seconds("heartbeat", heartbeat) and min(max(heartbeat, 1), 24 * 3600)
-        session = Session(Connections(addresses, credentials), heartbeat, check.seconds("open_timeout", open_timeout))
+        connections = Connections(addresses, credentials, os.environ.get("GEMINGA_ZONE", "") if zone is None else zone)
+        session = Session(connections, heartbeat, check.seconds("open_timeout", open_timeout))
         self._session = session
         runtime.when_dropped(self, lambda: runtime.spawn(session.close(None)))
 

@@ -170,8 +170,8 @@ class Connection:
 
 
 class Connections:
-    def __init__(self, servers: Sequence[Address], credentials: Credentials) -> None:
-        self.servers, self.credentials = Servers(servers), credentials
+    def __init__(self, servers: Sequence[Address], credentials: Credentials, zone: str = "") -> None:
+        self.servers, self.credentials, self.zone = Servers(servers), credentials, zone
         self._streams_max = _STREAMS_MAX
         self._crowded = _STREAMS_MAX, -inf  # the users of a lost connection, and until when new ones get fewer
         self._own_names = False  # whether owners show certificates of their own names, not that of the first server

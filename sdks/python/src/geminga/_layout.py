@@ -114,7 +114,11 @@ class Layout:
         if self._stopped:
             return
         request = WatchRequest(
-            topic=self._topic, create_if_missing=self._create, action=self._action, subscription=self._subscription
+            topic=self._topic,
+            create_if_missing=self._create,
+            action=self._action,
+            subscription=self._subscription,
+            zone=self._connections.zone,
         )
         method = "/geminga.v1.Discovery/Watch"
         self._stream = Stream(

@@ -105,6 +105,7 @@ class Client:
         server_name: str | None = None,
         heartbeat: float = 10,
         open_timeout: float = 30,
+        zone: str | None = None,
     ) -> None:
         self._inner = _client.Client(
             servers,
@@ -116,6 +117,7 @@ class Client:
             server_name=server_name,
             heartbeat=heartbeat,
             open_timeout=open_timeout,
+            zone=zone,
         )
         runtime.block(self._inner.__aenter__())
         self.admin = Admin(self._inner.admin)

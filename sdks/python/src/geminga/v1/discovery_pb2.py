@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from geminga.v1 import common_pb2 as geminga_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ageminga/v1/discovery.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"^\n\x0cWatchRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x19\n\x11\x63reate_if_missing\x18\x02 \x01(\x08\x12\x0e\n\x06\x61\x63tion\x18\x03 \x01(\t\x12\x14\n\x0csubscription\x18\x04 \x01(\t\"z\n\nWatchReply\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\"\n\x06layout\x18\x02 \x01(\x0b\x32\x12.geminga.v1.Layout\x12%\n\x06owners\x18\x03 \x03(\x0b\x32\x15.geminga.v1.OwnerHint\x12\x0f\n\x07\x63luster\x18\x04 \x01(\t\"7\n\x12WatchTopicsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\"j\n\x10WatchTopicsReply\x12\"\n\x04\x63ome\x18\x01 \x03(\x0b\x32\x14.geminga.v1.TopicRef\x12\"\n\x04gone\x18\x02 \x03(\x0b\x32\x14.geminga.v1.TopicRef\x12\x0e\n\x06synced\x18\x03 \x01(\x08\"$\n\x08TopicRef\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\x04\x32\x97\x01\n\tDiscovery\x12;\n\x05Watch\x12\x18.geminga.v1.WatchRequest\x1a\x16.geminga.v1.WatchReply0\x01\x12M\n\x0bWatchTopics\x12\x1e.geminga.v1.WatchTopicsRequest\x1a\x1c.geminga.v1.WatchTopicsReply0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ageminga/v1/discovery.proto\x12\ngeminga.v1\x1a\x17geminga/v1/common.proto\"l\n\x0cWatchRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x19\n\x11\x63reate_if_missing\x18\x02 \x01(\x08\x12\x0e\n\x06\x61\x63tion\x18\x03 \x01(\t\x12\x14\n\x0csubscription\x18\x04 \x01(\t\x12\x0c\n\x04zone\x18\x05 \x01(\t\"z\n\nWatchReply\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\"\n\x06layout\x18\x02 \x01(\x0b\x32\x12.geminga.v1.Layout\x12%\n\x06owners\x18\x03 \x03(\x0b\x32\x15.geminga.v1.OwnerHint\x12\x0f\n\x07\x63luster\x18\x04 \x01(\t\"7\n\x12WatchTopicsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\"j\n\x10WatchTopicsReply\x12\"\n\x04\x63ome\x18\x01 \x03(\x0b\x32\x14.geminga.v1.TopicRef\x12\"\n\x04gone\x18\x02 \x03(\x0b\x32\x14.geminga.v1.TopicRef\x12\x0e\n\x06synced\x18\x03 \x01(\x08\"$\n\x08TopicRef\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\x04\x32\x97\x01\n\tDiscovery\x12;\n\x05Watch\x12\x18.geminga.v1.WatchRequest\x1a\x16.geminga.v1.WatchReply0\x01\x12M\n\x0bWatchTopics\x12\x1e.geminga.v1.WatchTopicsRequest\x1a\x1c.geminga.v1.WatchTopicsReply0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,15 +33,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'geminga.v1.discovery_pb2', 
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_WATCHREQUEST']._serialized_start=67
-  _globals['_WATCHREQUEST']._serialized_end=161
-  _globals['_WATCHREPLY']._serialized_start=163
-  _globals['_WATCHREPLY']._serialized_end=285
-  _globals['_WATCHTOPICSREQUEST']._serialized_start=287
-  _globals['_WATCHTOPICSREQUEST']._serialized_end=342
-  _globals['_WATCHTOPICSREPLY']._serialized_start=344
-  _globals['_WATCHTOPICSREPLY']._serialized_end=450
-  _globals['_TOPICREF']._serialized_start=452
-  _globals['_TOPICREF']._serialized_end=488
-  _globals['_DISCOVERY']._serialized_start=491
-  _globals['_DISCOVERY']._serialized_end=642
+  _globals['_WATCHREQUEST']._serialized_end=175
+  _globals['_WATCHREPLY']._serialized_start=177
+  _globals['_WATCHREPLY']._serialized_end=299
+  _globals['_WATCHTOPICSREQUEST']._serialized_start=301
+  _globals['_WATCHTOPICSREQUEST']._serialized_end=356
+  _globals['_WATCHTOPICSREPLY']._serialized_start=358
+  _globals['_WATCHTOPICSREPLY']._serialized_end=464
+  _globals['_TOPICREF']._serialized_start=466
+  _globals['_TOPICREF']._serialized_end=502
+  _globals['_DISCOVERY']._serialized_start=505
+  _globals['_DISCOVERY']._serialized_end=656
 # @@protoc_insertion_point(module_scope)

@@ -8,16 +8,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class WatchRequest(_message.Message):
-    __slots__ = ("topic", "create_if_missing", "action", "subscription")
+    __slots__ = ("topic", "create_if_missing", "action", "subscription", "zone")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     CREATE_IF_MISSING_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
     topic: str
     create_if_missing: bool
     action: str
     subscription: str
-    def __init__(self, topic: _Optional[str] = ..., create_if_missing: bool = ..., action: _Optional[str] = ..., subscription: _Optional[str] = ...) -> None: ...
+    zone: str
+    def __init__(self, topic: _Optional[str] = ..., create_if_missing: bool = ..., action: _Optional[str] = ..., subscription: _Optional[str] = ..., zone: _Optional[str] = ...) -> None: ...
 
 class WatchReply(_message.Message):
     __slots__ = ("topic_id", "layout", "owners", "cluster")

@@ -147,7 +147,7 @@ class Topic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., id: _Optional[int] = ..., layout: _Optional[_Union[_common_pb2.Layout, _Mapping]] = ..., created_at_ms: _Optional[int] = ..., segments: _Optional[_Iterable[_Union[SegmentState, _Mapping]]] = ..., strict_publish: bool = ..., scheduled_messages: _Optional[int] = ..., standby_mirror: _Optional[str] = ..., standby_namespace: bool = ..., custom_key_placement: bool = ...) -> None: ...
 
 class SegmentState(_message.Message):
-    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized", "skipped_offsets", "retained_skipped_offsets")
+    __slots__ = ("segment", "loaded", "epoch", "next_offset", "first_offset", "stored_bytes", "ledgers", "compacted_to", "compacted_messages", "compacted_bytes", "stable_offset", "summarized", "skipped_offsets", "retained_skipped_offsets", "staged_bytes")
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LOADED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -162,6 +162,7 @@ class SegmentState(_message.Message):
     SUMMARIZED_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     RETAINED_SKIPPED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    STAGED_BYTES_FIELD_NUMBER: _ClassVar[int]
     segment: int
     loaded: bool
     epoch: int
@@ -176,7 +177,8 @@ class SegmentState(_message.Message):
     summarized: bool
     skipped_offsets: int
     retained_skipped_offsets: int
-    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ..., summarized: bool = ..., skipped_offsets: _Optional[int] = ..., retained_skipped_offsets: _Optional[int] = ...) -> None: ...
+    staged_bytes: int
+    def __init__(self, segment: _Optional[int] = ..., loaded: bool = ..., epoch: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_offset: _Optional[int] = ..., stored_bytes: _Optional[int] = ..., ledgers: _Optional[int] = ..., compacted_to: _Optional[int] = ..., compacted_messages: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., stable_offset: _Optional[int] = ..., summarized: bool = ..., skipped_offsets: _Optional[int] = ..., retained_skipped_offsets: _Optional[int] = ..., staged_bytes: _Optional[int] = ...) -> None: ...
 
 class CreateTopicRequest(_message.Message):
     __slots__ = ("name", "segments", "partitioner")
@@ -949,7 +951,7 @@ class TierStatusResponse(_message.Message):
     def __init__(self, segments: _Optional[_Iterable[_Union[SegmentTier, _Mapping]]] = ...) -> None: ...
 
 class SegmentTier(_message.Message):
-    __slots__ = ("segment", "ledgers", "ledgers_uploading", "ledgers_uploaded", "ledgers_object_only", "bytes_bookies", "bytes_objects", "first_offset", "next_offset", "last_error", "in_force")
+    __slots__ = ("segment", "ledgers", "ledgers_uploading", "ledgers_uploaded", "ledgers_object_only", "bytes_bookies", "bytes_objects", "first_offset", "next_offset", "last_error", "in_force", "bytes_staged")
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     LEDGERS_FIELD_NUMBER: _ClassVar[int]
     LEDGERS_UPLOADING_FIELD_NUMBER: _ClassVar[int]
@@ -961,6 +963,7 @@ class SegmentTier(_message.Message):
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
     IN_FORCE_FIELD_NUMBER: _ClassVar[int]
+    BYTES_STAGED_FIELD_NUMBER: _ClassVar[int]
     segment: int
     ledgers: int
     ledgers_uploading: int
@@ -972,7 +975,8 @@ class SegmentTier(_message.Message):
     next_offset: int
     last_error: str
     in_force: _common_pb2.Policies
-    def __init__(self, segment: _Optional[int] = ..., ledgers: _Optional[int] = ..., ledgers_uploading: _Optional[int] = ..., ledgers_uploaded: _Optional[int] = ..., ledgers_object_only: _Optional[int] = ..., bytes_bookies: _Optional[int] = ..., bytes_objects: _Optional[int] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., last_error: _Optional[str] = ..., in_force: _Optional[_Union[_common_pb2.Policies, _Mapping]] = ...) -> None: ...
+    bytes_staged: int
+    def __init__(self, segment: _Optional[int] = ..., ledgers: _Optional[int] = ..., ledgers_uploading: _Optional[int] = ..., ledgers_uploaded: _Optional[int] = ..., ledgers_object_only: _Optional[int] = ..., bytes_bookies: _Optional[int] = ..., bytes_objects: _Optional[int] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., last_error: _Optional[str] = ..., in_force: _Optional[_Union[_common_pb2.Policies, _Mapping]] = ..., bytes_staged: _Optional[int] = ...) -> None: ...
 
 class OffloadTopicRequest(_message.Message):
     __slots__ = ("topic", "roll")

@@ -24,21 +24,21 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!geminga/admin/v1/disk_usage.proto\x12\x10geminga.admin.v1\"q\n\x14ListDiskUsageRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x10\n\x08\x63ontains\x18\x02 \x01(\t\x12\x0c\n\x04skip\x18\x03 \x01(\r\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x17\n\x0f\x62y_object_bytes\x18\x05 \x01(\x08\"\xda\x01\n\x15ListDiskUsageResponse\x12+\n\x06topics\x18\x01 \x03(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12\r\n\x05total\x18\x02 \x01(\x04\x12,\n\x07tenants\x18\x03 \x03(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12(\n\x03sum\x18\x04 \x01(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12\x16\n\x0esilent_brokers\x18\x05 \x03(\t\x12\x15\n\rcounted_at_ms\x18\x06 \x01(\x04\"p\n\tDiskUsage\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0c\x62ookie_bytes\x18\x02 \x01(\x04\x12\x14\n\x0cobject_bytes\x18\x03 \x01(\x04\x12)\n\x07keepers\x18\x04 \x03(\x0b\x32\x18.geminga.admin.v1.Keeper\"z\n\x06Keeper\x12*\n\x04kind\x18\x01 \x01(\x0e\x32\x1c.geminga.admin.v1.KeeperKind\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x0e\n\x06\x61\x64vice\x18\x04 \x01(\t\x12\x0f\n\x07\x63ommand\x18\x05 \x01(\t*\xf1\x02\n\nKeeperKind\x12\x1b\n\x17KEEPER_KIND_UNSPECIFIED\x10\x00\x12\x1c\n\x18KEEPER_KIND_SUBSCRIPTION\x10\x01\x12\x1c\n\x18KEEPER_KIND_DEAD_LETTERS\x10\x02\x12\x1b\n\x17KEEPER_KIND_TRANSACTION\x10\x03\x12\x17\n\x13KEEPER_KIND_RESTORE\x10\x04\x12\x1c\n\x18KEEPER_KIND_NO_RETENTION\x10\x05\x12\x19\n\x15KEEPER_KIND_RETENTION\x10\x06\x12\x1a\n\x16KEEPER_KIND_COMPACTION\x10\x07\x12\x1e\n\x1aKEEPER_KIND_COMPACTED_VIEW\x10\x08\x12\x1d\n\x19KEEPER_KIND_HALF_MESSAGES\x10\t\x12\x1e\n\x1aKEEPER_KIND_OFFLOADED_COPY\x10\n\x12 \n\x1cKEEPER_KIND_PENDING_DELETION\x10\x0b\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!geminga/admin/v1/disk_usage.proto\x12\x10geminga.admin.v1\"q\n\x14ListDiskUsageRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x10\n\x08\x63ontains\x18\x02 \x01(\t\x12\x0c\n\x04skip\x18\x03 \x01(\r\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x17\n\x0f\x62y_object_bytes\x18\x05 \x01(\x08\"\xda\x01\n\x15ListDiskUsageResponse\x12+\n\x06topics\x18\x01 \x03(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12\r\n\x05total\x18\x02 \x01(\x04\x12,\n\x07tenants\x18\x03 \x03(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12(\n\x03sum\x18\x04 \x01(\x0b\x32\x1b.geminga.admin.v1.DiskUsage\x12\x16\n\x0esilent_brokers\x18\x05 \x03(\t\x12\x15\n\rcounted_at_ms\x18\x06 \x01(\x04\"\x86\x01\n\tDiskUsage\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0c\x62ookie_bytes\x18\x02 \x01(\x04\x12\x14\n\x0cobject_bytes\x18\x03 \x01(\x04\x12)\n\x07keepers\x18\x04 \x03(\x0b\x32\x18.geminga.admin.v1.Keeper\x12\x14\n\x0cstaged_bytes\x18\x05 \x01(\x04\"z\n\x06Keeper\x12*\n\x04kind\x18\x01 \x01(\x0e\x32\x1c.geminga.admin.v1.KeeperKind\x12\x14\n\x0csubscription\x18\x02 \x01(\t\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x0e\n\x06\x61\x64vice\x18\x04 \x01(\t\x12\x0f\n\x07\x63ommand\x18\x05 \x01(\t*\xf1\x02\n\nKeeperKind\x12\x1b\n\x17KEEPER_KIND_UNSPECIFIED\x10\x00\x12\x1c\n\x18KEEPER_KIND_SUBSCRIPTION\x10\x01\x12\x1c\n\x18KEEPER_KIND_DEAD_LETTERS\x10\x02\x12\x1b\n\x17KEEPER_KIND_TRANSACTION\x10\x03\x12\x17\n\x13KEEPER_KIND_RESTORE\x10\x04\x12\x1c\n\x18KEEPER_KIND_NO_RETENTION\x10\x05\x12\x19\n\x15KEEPER_KIND_RETENTION\x10\x06\x12\x1a\n\x16KEEPER_KIND_COMPACTION\x10\x07\x12\x1e\n\x1aKEEPER_KIND_COMPACTED_VIEW\x10\x08\x12\x1d\n\x19KEEPER_KIND_HALF_MESSAGES\x10\t\x12\x1e\n\x1aKEEPER_KIND_OFFLOADED_COPY\x10\n\x12 \n\x1cKEEPER_KIND_PENDING_DELETION\x10\x0b\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'geminga.admin.v1.disk_usage_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_KEEPERKIND']._serialized_start=630
-  _globals['_KEEPERKIND']._serialized_end=999
+  _globals['_KEEPERKIND']._serialized_start=653
+  _globals['_KEEPERKIND']._serialized_end=1022
   _globals['_LISTDISKUSAGEREQUEST']._serialized_start=55
   _globals['_LISTDISKUSAGEREQUEST']._serialized_end=168
   _globals['_LISTDISKUSAGERESPONSE']._serialized_start=171
   _globals['_LISTDISKUSAGERESPONSE']._serialized_end=389
-  _globals['_DISKUSAGE']._serialized_start=391
-  _globals['_DISKUSAGE']._serialized_end=503
-  _globals['_KEEPER']._serialized_start=505
-  _globals['_KEEPER']._serialized_end=627
+  _globals['_DISKUSAGE']._serialized_start=392
+  _globals['_DISKUSAGE']._serialized_end=526
+  _globals['_KEEPER']._serialized_start=528
+  _globals['_KEEPER']._serialized_end=650
 # @@protoc_insertion_point(module_scope)

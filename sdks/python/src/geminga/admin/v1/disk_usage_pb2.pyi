@@ -65,16 +65,18 @@ class ListDiskUsageResponse(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[_Union[DiskUsage, _Mapping]]] = ..., total: _Optional[int] = ..., tenants: _Optional[_Iterable[_Union[DiskUsage, _Mapping]]] = ..., sum: _Optional[_Union[DiskUsage, _Mapping]] = ..., silent_brokers: _Optional[_Iterable[str]] = ..., counted_at_ms: _Optional[int] = ...) -> None: ...
 
 class DiskUsage(_message.Message):
-    __slots__ = ("name", "bookie_bytes", "object_bytes", "keepers")
+    __slots__ = ("name", "bookie_bytes", "object_bytes", "keepers", "staged_bytes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     BOOKIE_BYTES_FIELD_NUMBER: _ClassVar[int]
     OBJECT_BYTES_FIELD_NUMBER: _ClassVar[int]
     KEEPERS_FIELD_NUMBER: _ClassVar[int]
+    STAGED_BYTES_FIELD_NUMBER: _ClassVar[int]
     name: str
     bookie_bytes: int
     object_bytes: int
     keepers: _containers.RepeatedCompositeFieldContainer[Keeper]
-    def __init__(self, name: _Optional[str] = ..., bookie_bytes: _Optional[int] = ..., object_bytes: _Optional[int] = ..., keepers: _Optional[_Iterable[_Union[Keeper, _Mapping]]] = ...) -> None: ...
+    staged_bytes: int
+    def __init__(self, name: _Optional[str] = ..., bookie_bytes: _Optional[int] = ..., object_bytes: _Optional[int] = ..., keepers: _Optional[_Iterable[_Union[Keeper, _Mapping]]] = ..., staged_bytes: _Optional[int] = ...) -> None: ...
 
 class Keeper(_message.Message):
     __slots__ = ("kind", "subscription", "bytes", "advice", "command")
