@@ -14,8 +14,8 @@ use geminga_connections::{limits::TenantAccount, listener::Connection};
 use geminga_core::{
     context::{SegmentOwner, SharedContext},
     relay::{
-        OwnerCall, REQUESTS_AT_ONCE, TierProgressStream, calls, ends, in_steps, walk_here,
-        write_outcome,
+        OwnerCall, REQUESTS_AT_ONCE, TierProgressStream, calls, ends, in_steps,
+        references::ReferencePeer, walk_here, write_outcome,
     },
 };
 use geminga_inspect::{connected, preview_here, read_producers_here, unsettled_here};
@@ -401,7 +401,8 @@ impl Segments for SegmentsService {
         let shared = &self.0.core;
         let connection = Connection::of(&request, &shared.config.limits);
         let reply = async {
-            let request = request.into_inner();
+            let peer = ReferencePeer::of(shared, &connection, request.metadata())?;
+            let mut request = request.into_inner();
             match &request.verb {
                 // The only verb that is relayed for a client (S2).
                 Some(Verb::ReadLog(read))
@@ -416,8 +417,11 @@ impl Segments for SegmentsService {
                 _ => shared.admit(&connection, &request)?,
             }
             shared.metrics.owner_calls.inc();
+            if let Some(peer) = &peer {
+                Box::pin(peer.resolve_request(&mut request)).await?;
+            }
             match request.batch.len() {
-                0 => serve(&self.0, &request).await,
+                0 => Ok(ReferencePeer::refer(peer.as_ref(), serve(&self.0, &request).await?)),
                 1..=REQUESTS_AT_ONCE => Ok(serve_batch(&self.0, &request.batch).await),
                 _ => Err(Refusal::request(format!(
                     "a batch may have at most {REQUESTS_AT_ONCE} requests"

@@ -50,7 +50,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{hooks::CoreExtension, relay::ends::RemoteEnds};
+use crate::{
+    hooks::CoreExtension,
+    relay::{ends::RemoteEnds, references::SuspendedTopics},
+};
 
 /// A stream is asked to reconnect this much earlier than necessary for it to finish before its token expires.
 const TOKEN_MARGIN: Duration = Duration::from_secs(1);
@@ -120,6 +123,7 @@ geminga_runtime::thread_safe! {
         pub connected: ClientRegistry,
         /// The ends of other brokers' segments, for the readers that wait here.
         pub remote_ends: RemoteEnds,
+        pub(crate) suspended_topics: SuspendedTopics,
         /// Weak, since the extension holds this context. `BrokerCore` keeps it alive.
         pub extension: OnceLock<Weak<dyn CoreExtension>>,
         /// Topics whose default retention is being raised, each with the signal that their uses wait for.

@@ -73,6 +73,7 @@ pub use self::{
     relay::{
         TierProgressStream,
         ends::{LogEnds, ReportedEnds},
+        references::{RESOLVE_MAX, ReferencePeer},
     },
     session::*,
     spans::trace_call,

@@ -299,6 +299,7 @@ impl BrokerCore {
             totals: Default::default(),
             connected: Default::default(),
             remote_ends: Default::default(),
+            suspended_topics: Default::default(),
             extension: Default::default(),
             config,
         });

@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use geminga_base::errors::{Refusal, loading};
 use geminga_catalog::Topic;
-use geminga_connections::{listener::Connection, peers};
+use geminga_connections::{limits::TenantAccount, listener::Connection, peers};
 use geminga_ownership::SegmentLocation;
 use geminga_proto::{
     ids::SegmentId,
@@ -15,7 +15,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{OwnerCall, RemoteSegment, ask_all, relayed};
+use super::{OwnerCall, RemoteSegment, ask_all, references::call_owner, relayed};
 use crate::context::{BrokerContext, SharedContext};
 
 /// Pause before the owner is looked up again.
@@ -48,7 +48,8 @@ pub async fn ask_for<C: OwnerCall>(
     let reply = at_owner(context, id, |address| async move {
         let Some(address) = address else { return context.perform_here(id, verb).await };
         let request = relayed(context, peers::request(id, verb.clone()), caller);
-        context.peers.ask_in(&address, caller.tenant(), request).await
+        let call = |request| context.peers.ask_in(&address, caller.tenant(), request);
+        call_owner(context, (id, &address), request, call).await
     });
     Box::pin(reply).await.map(C::read_reply)
 }
@@ -88,10 +89,10 @@ pub(super) async fn send(
 ) -> Result<SegmentReply, Refusal> {
     let verb = &verb;
     at_owner(context, id, |address| async move {
-        match address {
-            Some(address) => context.peers.ask(&address, peers::request(id, verb.clone())).await,
-            None => context.perform_here(id, verb).await,
-        }
+        let Some(address) = address else { return context.perform_here(id, verb).await };
+        let request = tonic::Request::new(peers::request(id, verb.clone()));
+        let call = |request| context.peers.ask_in(&address, TenantAccount::default(), request);
+        call_owner(context, (id, &address), request, call).await
     })
     .await
 }

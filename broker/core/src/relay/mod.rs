@@ -5,6 +5,7 @@
 //! - `walk`: work on a segment's objects or messages, reported step by step.
 //! - `ask`: requests from lifecycle steps and the admin API to a segment; `calls`: their replies. The owner's end is `segments`.
 //! - `batch`: such requests for many segments, in one call to each owner.
+//! - `references`: sends references in place of the payloads of diskless topics.
 //!
 //! A relayed request names the principal that it is made for, and the owner authorizes that principal. Only brokers may relay, and
 //! that right grants nothing else (S2). A request is relayed only once: the next broker refuses it and names the owner.
@@ -13,6 +14,7 @@ mod ask;
 pub mod batch;
 pub mod calls;
 pub mod ends;
+pub mod references;
 pub mod reports;
 mod streams;
 mod unary;

@@ -28,7 +28,12 @@ use geminga_runtime::budget::{ByteBudget, Permit};
 use tokio::{sync::mpsc, time::Instant};
 use tonic::{Request, Status, Streaming};
 
-use super::{RemoteSegment, ask::relay_to_owner, relayed};
+use super::{
+    RemoteSegment,
+    ask::relay_to_owner,
+    references::{ReferenceAgreement, ReferencePeer},
+    relayed,
+};
 use crate::context::SharedContext;
 
 /// Frames of one stream that wait on their way to the owner.
@@ -85,10 +90,10 @@ impl<F> Stream for ToOwner<F> {
 type Opening<R> = BoxFuture<'static, Result<Streaming<R>, Refusal>>;
 
 /// A stream that is open at the owner.
-struct Line<F, R> {
+struct Line<F, R, S = Streaming<R>> {
     frames: mpsc::Sender<Queued<F>>,
     first: R,
-    replies: Streaming<R>,
+    replies: S,
 }
 
 /// Relays a publish stream to the segment's owner until either side ends it.
@@ -110,13 +115,14 @@ where
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenPublish { route: Route::Direct.into(), feature_level, ..open };
     let first = PublishFrame { frame: Some(publish_frame::Frame::Open(open)) };
+    let agreement = ReferenceAgreement::new(shared, id.topic);
     let (peers, _counted) = shared.peers.for_publish_stream();
     let way = (peers, connection.tenant());
     let open_at = move |address: String, frames: Request<ToOwner<PublishFrame>>| {
         let (peers, tenant) = way.clone();
         let open = async move {
             let mut client = peers.publisher(&address, &tenant).await?;
-            let replies = client.publish_stream(frames).await;
+            let replies = client.publish_stream(agreement.mark(frames)).await;
             replies.map(tonic::Response::into_inner).map_err(|s| peers.failed(&address, &s))
         };
         open.boxed()
@@ -127,8 +133,12 @@ where
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| PublishReply { reply: Some(publish_reply::Reply::GoAway(go_away)) };
+    let Line { frames, first, replies } = line;
+    let line = Line { frames, first, replies: received(shared, id, replies) };
+    let inbound = agreement.stage_frames(Arc::clone(shared), (id, connection.tenant()), inbound);
     let pumped = Box::pin(pump(shared, id, connection.tenant(), line, inbound, outbox, go_away));
-    shared.ownership.while_there(id, &address, pumped).await
+    let ended = shared.ownership.while_there(id, &address, pumped).await;
+    ended.inspect_err(|refusal| shared.note_relay_refusal(id.topic, refusal))
 }
 
 /// Relays a consume stream to the segment's owner until either side ends it.
@@ -150,13 +160,14 @@ where
     let feature_level = open.feature_level.min(FEATURE_LEVEL);
     let open = OpenConsume { route: Route::Direct.into(), feature_level, ..open };
     let first = ConsumeFrame { frame: Some(consume_frame::Frame::Open(open)) };
+    let agreement = ReferenceAgreement::new(shared, id.topic).unless(shared.is_suspended(id.topic));
     let (peers, _counted) = shared.peers.for_stream();
     let way = (peers, connection.tenant());
     let open_at = move |address: String, frames: Request<ToOwner<ConsumeFrame>>| {
         let (peers, tenant) = way.clone();
         let open = async move {
             let mut client = peers.subscriber(&address, &tenant).await?;
-            let replies = client.consume(frames).await;
+            let replies = client.consume(agreement.mark(frames)).await;
             replies.map(tonic::Response::into_inner).map_err(|s| peers.failed(&address, &s))
         };
         open.boxed()
@@ -167,8 +178,30 @@ where
         opened.feature_level = opened.feature_level.min(FEATURE_LEVEL);
     }
     let go_away = |go_away| ConsumeReply { reply: Some(consume_reply::Reply::GoAway(go_away)) };
+    let (Line { frames, first, replies }, owner) = (line, agreement.owner(shared, &address));
+    // The payloads that are read ahead take the place of those in the stream's window.
+    let window = (shared.relay_bytes.to_client.clone(), u64::from(STREAM_WINDOW_BYTES));
+    let replies = ReferencePeer::resolve_replies(owner, window, received(shared, id, replies));
+    let line = Line { frames, first, replies };
     let pumped = Box::pin(pump(shared, id, connection.tenant(), line, inbound, outbox, go_away));
-    shared.ownership.while_there(id, &address, pumped).await
+    let ended = shared.ownership.while_there(id, &address, pumped).await;
+    ended.inspect_err(|refusal| shared.note_relay_refusal(id.topic, refusal))
+}
+
+/// The owner's replies, whose payload bytes are counted.
+fn received<R: Weighed + 'static>(
+    shared: &SharedContext,
+    id: SegmentId,
+    mut replies: Streaming<R>,
+) -> impl Stream<Item = Result<R, Refusal>> + Unpin + use<R> {
+    let metric = shared.metrics.relayed_bytes.clone();
+    futures::stream::poll_fn(move |context| {
+        let polled = replies.poll_next_unpin(context);
+        if let Poll::Ready(Some(Ok(reply))) = &polled {
+            metric.inc_by(reply.payload_bytes());
+        }
+        polled.map_err(|status| broken(id, &status))
+    })
 }
 
 /// None once the client has left. It may have opened another stream by now, which a late one must not replace (O9).
@@ -235,7 +268,7 @@ enum Event<F, R> {
     /// The waiting frame is on its way; false: the owner takes no more.
     Sent(bool),
     Frame(Option<Result<F, Refusal>>),
-    Reply(Option<Result<R, Status>>),
+    Reply(Option<Result<R, Refusal>>),
     /// There is capacity for the waiting reply.
     Reservation(Option<Permit>),
 }
@@ -243,17 +276,18 @@ enum Event<F, R> {
 type Sending = Pin<Box<dyn Future<Output = bool> + Send>>;
 type Making = Pin<Box<dyn Future<Output = Option<Permit>> + Send>>;
 
-async fn pump<I, F, R>(
+async fn pump<I, F, R, S>(
     shared: &SharedContext,
     id: SegmentId,
     tenant: TenantAccount,
-    line: Line<F, R>,
+    line: Line<F, R, S>,
     mut inbound: I,
     outbox: &StreamOutbox<R>,
     go_away: fn(GoAway) -> R,
 ) -> Result<(), Refusal>
 where
     I: Stream<Item = Result<F, Refusal>> + Unpin,
+    S: Stream<Item = Result<R, Refusal>> + Unpin,
     F: Weighed + Send + 'static,
     R: Weighed + Send + 'static,
 {
@@ -312,7 +346,6 @@ where
             }
             Event::Reply(Some(Ok(reply))) => {
                 let bytes = reply.payload_bytes();
-                shared.metrics.relayed_bytes.inc_by(bytes);
                 if bytes == 0 {
                     outbox.push(reply, 0);
                 } else if let Some(permit) = shared.relay_bytes.to_client.try_acquire(bytes) {
@@ -328,7 +361,7 @@ where
                 outbox.push_holding(reply, bytes, permit.map(Arc::new));
             }
             Event::Reply(None) => return Ok(()),
-            Event::Reply(Some(Err(status))) => return Err(broken(id, &status)),
+            Event::Reply(Some(Err(refusal))) => return Err(refusal),
         }
         if outbox.is_gone() {
             return Ok(());
@@ -337,7 +370,7 @@ where
 }
 
 /// Queues a frame: within the budget, or beyond it, and then waits until the transport has taken it. Its owner may not read it for
-/// long, so no stream waits for the budget, and half of that is left to single calls.
+/// long, so no stream waits for the budget.
 fn send<F: Weighed + Send + 'static>(
     line: mpsc::Sender<Queued<F>>,
     frame: F,
@@ -346,14 +379,23 @@ fn send<F: Weighed + Send + 'static>(
 ) -> Sending {
     Box::pin(async move {
         let bytes = frame.payload_bytes();
-        let fits = bytes > 0 && budget.in_use() + bytes <= budget.total() / 2;
-        let take =
-            || tenant.try_take(ResourcePool::RelayBytes, bytes).zip(budget.try_acquire(bytes));
-        let permit = fits.then(take).flatten();
+        let permit = if bytes > 0 { try_charge(&tenant, &budget, bytes) } else { None };
         let is_in_budget = bytes == 0 || permit.is_some();
         let is_queued = line.send((frame, permit)).await.is_ok();
         is_queued && (is_in_budget || line.reserve_many(FRAMES_MAX).await.is_ok())
     })
+}
+
+/// Charges bytes that wait in a stream. Half of the budget is left to single calls.
+pub(super) fn try_charge(
+    tenant: &TenantAccount,
+    budget: &ByteBudget,
+    bytes: u64,
+) -> Option<(SharePermit, Permit)> {
+    if budget.in_use() + bytes > budget.total() / 2 {
+        return None;
+    }
+    tenant.try_take(ResourcePool::RelayBytes, bytes).zip(budget.try_acquire(bytes))
 }
 
 /// Waits for capacity for a reply's payload: within the budget, or beyond it once the client has taken all earlier replies. So

@@ -13,7 +13,12 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use tokio::time::timeout;
 
-use super::{RemoteSegment, ask::relay_to_owner, relayed};
+use super::{
+    RemoteSegment,
+    ask::relay_to_owner,
+    references::{PayloadCarrier, call_owner},
+    relayed,
+};
 use crate::context::SharedContext;
 
 type Subscribers = SubscriberClient<PeerChannel>;
@@ -46,17 +51,16 @@ pub async fn publish(
         let message = "the bytes being relayed are at their limit; nothing of the batch was stored";
         return Err(Refusal::new(Reason::Busy, message));
     };
-    shared.metrics.relayed_bytes.inc_by(bytes);
     relay_call(shared, connection, segment, |address| {
         let request = relayed(shared, request.clone(), connection);
         async move {
-            let answer = shared
-                .peers
-                .publisher(&address, &connection.tenant())
-                .await?
-                .publish(request)
-                .await;
-            answer.map_err(|status| shared.peers.failed(&address, &status))
+            let address = address.as_str();
+            let mut client = shared.peers.publisher(address, &connection.tenant()).await?;
+            let call = |request: tonic::Request<PublishRequest>| async move {
+                let answer = client.publish(request).await.map(tonic::Response::into_inner);
+                answer.map_err(|status| shared.peers.failed(address, &status))
+            };
+            call_owner(shared, (id, address), request, call).await
         }
     })
     .await
@@ -118,16 +122,22 @@ async fn at_subscriber<Q, T, A>(
     call: impl Fn(Subscribers, tonic::Request<Q>) -> A,
 ) -> Result<T, Refusal>
 where
-    Q: Clone,
+    Q: Clone + PayloadCarrier,
+    T: PayloadCarrier,
     A: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
+    let id = segment.id;
     relay_call(shared, connection, segment, |address| {
         let request = relayed(shared, request.clone(), connection);
         let call = &call;
         async move {
-            let answer =
-                call(shared.peers.subscriber(&address, &connection.tenant()).await?, request).await;
-            answer.map_err(|status| shared.peers.failed(&address, &status))
+            let address = address.as_str();
+            let client = shared.peers.subscriber(address, &connection.tenant()).await?;
+            let call = |request: tonic::Request<Q>| async move {
+                let answer = call(client, request).await.map(tonic::Response::into_inner);
+                answer.map_err(|status| shared.peers.failed(address, &status))
+            };
+            call_owner(shared, (id, address), request, call).await
         }
     })
     .await
@@ -140,7 +150,7 @@ async fn relay_call<T, A>(
     call: impl Fn(String) -> A,
 ) -> Result<T, Refusal>
 where
-    A: Future<Output = Result<tonic::Response<T>, Refusal>>,
+    A: Future<Output = Result<T, Refusal>>,
 {
     let id = segment.id;
     if connection.is_relayed() {
@@ -153,7 +163,7 @@ where
         let answer = timeout(deadline, Box::pin(call(address))).await;
         answer.unwrap_or_else(|_| Err(Refusal::new(Reason::DeadlineExceeded, message)))
     });
-    let response: tonic::Response<T> = answer.await?;
+    let response = answer.await?;
     shared.metrics.relayed.inc();
-    Ok(response.into_inner())
+    Ok(response)
 }

@@ -5,17 +5,20 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, task::Poll};
 
 use futures::{
-    FutureExt, StreamExt,
+    FutureExt, StreamExt, TryStreamExt,
     future::{BoxFuture, Shared},
     stream,
     stream::BoxStream,
 };
-use geminga_base::{config::REQUEST_BYTES_MAX, errors::Refusal};
+use geminga_base::{
+    config::REQUEST_BYTES_MAX,
+    errors::{Refusal, of_peer},
+};
 use geminga_catalog::Topic;
 use geminga_core::{
     BoxedCall, CoreHandle, OwningBroker, Session,
-    context::{BrokerContext, SharedContext},
-    relay::{ends::unregistered, relayed},
+    context::SharedContext,
+    relay::{ends::unregistered, references::ReferenceAgreement, relayed},
 };
 use geminga_ownership::{Segment, unless_gone};
 pub use geminga_proto::internal::v1::{
@@ -24,7 +27,7 @@ pub use geminga_proto::internal::v1::{
 };
 use geminga_proto::{
     Feature,
-    ids::SegmentId,
+    ids::{SegmentId, TopicId},
     internal::v1::kafka_relay_server::{KafkaRelay, KafkaRelayServer},
     names::TopicName,
     reason::Reason,
@@ -32,7 +35,7 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 use prost::Message;
 use tokio::{
-    sync::{Mutex, mpsc},
+    sync::{Mutex, mpsc, oneshot},
     time::timeout,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -105,7 +108,7 @@ pub struct BatchRelay(BTreeMap<String, RelayStream>);
 
 #[derive(Clone, Debug)]
 struct RelayStream {
-    batches: mpsc::Sender<RelayedBatch>,
+    batches: mpsc::Sender<(SegmentId, RelayedBatch)>,
     receipts: Receipts,
     owner: OwnerWatch,
 }
@@ -129,21 +132,24 @@ type Receipts = Arc<Mutex<Option<Streaming<RelayedReceipt>>>>;
 #[derive(Debug)]
 pub struct PendingRelay {
     shared: SharedContext,
+    topic: TopicId,
     owner: OwnerWatch,
     receipts: Receipts,
 }
 
 impl RelayStream {
     async fn open(
-        shared: &BrokerContext,
+        shared: &SharedContext,
         session: &Session,
-        address: &str,
+        OwningBroker { segment, address }: &OwningBroker,
         owner: OwnerWatch,
     ) -> Result<Self, Refusal> {
         let connection = &session.connection;
         let (batches, mut queued) = mpsc::channel(1);
         let queued = stream::poll_fn(move |context| queued.poll_recv(context));
-        let request = relayed(shared, queued, connection);
+        let agreement = ReferenceAgreement::new(shared, segment.topic);
+        let staged = agreement.stage_batches(Arc::clone(shared), queued).boxed();
+        let request = agreement.mark(relayed(shared, staged, connection));
         let opened = shared.peers.kafka(address, &connection.tenant()).await?.append(request).await;
         let receipts = opened.map_err(|status| shared.peers.failed(address, &status))?.into_inner();
         shared.metrics.relayed.inc();
@@ -163,7 +169,7 @@ impl BatchRelay {
         self.0.is_empty()
     }
 
-    /// Returns once the batch is queued on the stream. Receipts must be awaited in the order of these calls.
+    /// Returns once the batch is queued on the stream, which stages those of diskless topics together. Receipts must be awaited in the order of these calls.
     ///
     /// # Errors
     /// NOT_OWNER; MESSAGE_TOO_LARGE during an upgrade. Nothing was stored.
@@ -187,7 +193,6 @@ impl BatchRelay {
             return session.counted(Err(Refusal::new(Reason::MessageTooLarge, message)));
         }
         self.0.retain(|_, stream| !stream.is_broken());
-        shared.metrics.relayed_bytes.inc_by(bytes as u64);
         let open = self.0.get(&owner.address).cloned();
         let watch = match &open {
             Some(stream) => stream.owner.clone(),
@@ -197,11 +202,9 @@ impl BatchRelay {
         let send = pin!(async {
             let stream = match open {
                 Some(stream) => stream,
-                None => RelayStream::open(shared, session, &owner.address, owner_of_stream)
-                    .await
-                    .ok()?,
+                None => RelayStream::open(shared, session, &owner, owner_of_stream).await.ok()?,
             };
-            let is_sent = stream.batches.send(batch).await.is_ok();
+            let is_sent = stream.batches.send((owner.segment, batch)).await.is_ok();
             is_sent.then_some(stream)
         });
         let send = unless_gone(watch.0.clone(), send);
@@ -214,7 +217,12 @@ impl BatchRelay {
         };
         let receipts = Arc::clone(&stream.receipts);
         self.0.insert(owner.address.clone(), stream);
-        Ok(PendingRelay { shared: Arc::clone(shared), owner: watch, receipts })
+        Ok(PendingRelay {
+            shared: Arc::clone(shared),
+            topic: owner.segment.topic,
+            owner: watch,
+            receipts,
+        })
     }
 }
 
@@ -224,7 +232,7 @@ impl PendingRelay {
     /// # Errors
     /// DEADLINE_EXCEEDED: the batch may be stored.
     pub async fn receipt(self) -> Result<RelayedReceipt, Refusal> {
-        let Self { shared, owner, receipts } = self;
+        let Self { shared, topic, owner, receipts } = self;
         let unknown = || {
             let message = "the segment's owner did not answer; the batch may be stored";
             Refusal::new(Reason::DeadlineExceeded, message)
@@ -232,10 +240,16 @@ impl PendingRelay {
         let mut receipts = receipts.lock().await;
         let mut stream = receipts.take().ok_or_else(unknown)?;
         let next = unless_gone(owner.0, stream.next());
-        let Ok(Some(Some(Ok(receipt)))) = timeout(shared.config.limits.unary_deadline, next).await
+        let Ok(Some(Some(answer))) = timeout(shared.config.limits.unary_deadline, next).await
         else {
             return Err(unknown());
         };
+        let receipt = answer.map_err(|status| {
+            if let Some(refusal) = of_peer(&status) {
+                shared.note_relay_refusal(topic, &refusal);
+            }
+            unknown()
+        })?;
         *receipts = Some(stream);
         Ok(receipt)
     }
@@ -297,15 +311,26 @@ impl KafkaRelay for RelayService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (shared, target) = (Arc::clone(&self.publishing.core), Arc::clone(&self.target));
         let session = self.session(&request).map_err(|refusal| shared.refused(refusal))?;
-        let batches =
-            request.into_inner().take_until(async move { shared.draining.started().await });
-        let batches = batches.scan((), |(), batch| std::future::ready(batch.ok()));
+        let peer = session.reference_peer(request.metadata())?;
+        let batches = request.into_inner().map_err(|status| geminga_core::unreadable(&status));
+        let batches = session.resolve_frames(peer, batches.boxed());
+        let batches = batches.take_until(async move { shared.draining.started().await });
+        // The reason for an early end follows the receipts of the batches before it.
+        let (failure, mut failed) = oneshot::channel::<Refusal>();
+        let batches = batches.scan(Some(failure), |failure, batch| {
+            std::future::ready(
+                batch.map_err(|why| failure.take().map(|to| to.send(why).is_ok())).ok(),
+            )
+        });
+        let end = stream::poll_fn(move |_| {
+            Poll::Ready(failed.try_recv().ok().map(|why| Err(why.into())))
+        });
         let publishing = Arc::clone(&self.publishing);
         let ordered = runs(batches.boxed()).flat_map(move |run| {
             append_run(Arc::clone(&publishing), Arc::clone(&target), session.clone(), run)
                 .flatten_stream()
         });
-        Ok(Response::new(ordered.buffered(IN_FLIGHT_MAX).map(Ok).boxed()))
+        Ok(Response::new(ordered.buffered(IN_FLIGHT_MAX).map(Ok).chain(end).boxed()))
     }
 }
 

@@ -10,9 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use geminga_core::{
-    AcceptedConnection, ClientCredentials, ClientSocket, CoreHandle, Refusal, Session,
+    AcceptedConnection, ClientCredentials, ClientSocket, CoreHandle, ReferencePeer, Refusal,
+    Session,
     config::{BrokerLimits, WORK_FRAME_BYTES_MAX},
     unreadable,
 };
@@ -198,7 +199,7 @@ impl Calls {
         let (mut parts, body) = request.into_parts();
         if let (Some(call), Some(grpc)) = (call, &self.grpc) {
             let body = AdmittedBody::new(body, session.clone(), parts.uri, call.is_stream());
-            let answer = self.batches(&grpc.features, call, session, body).await;
+            let answer = self.batches(&grpc.features, call, (session, &headers), body).await;
             return answer.unwrap_or_else(|refusal| refused(refusal.into()));
         }
         // The HTTP APIs check their bodies themselves.
@@ -244,19 +245,23 @@ impl Calls {
         &self,
         features: &GrpcServices,
         call: BatchCall,
-        session: Session,
+        (session, headers): (Session, &MetadataMap),
         body: AdmittedBody,
     ) -> Result<Response<Answer>, Refusal> {
+        let peer = session.reference_peer(headers)?;
         let (of_producer, of_consumer) =
             (self.limits.frame_bytes_max(), self.limits.consume_frame_bytes_max());
         let mut response = match call {
             BatchCall::PublishStream => {
-                let frames = Requests::new(body, of_producer).boxed();
+                let frames = session.resolve_frames(peer, Requests::new(body, of_producer).boxed());
                 self.replies(features.publishing.publish_stream(&session, frames)?)
             }
             BatchCall::Consume => {
                 let frames = Requests::new(body, of_consumer).boxed();
-                self.replies(features.subscriptions.consume(&session, frames)?)
+                let replies = features.subscriptions.consume(&session, frames)?;
+                self.replies(
+                    replies.map_ok(move |reply| ReferencePeer::refer(peer.as_ref(), reply)),
+                )
             }
             BatchCall::Work => {
                 let frames = Requests::new(body, WORK_FRAME_BYTES_MAX).boxed();
@@ -265,12 +270,12 @@ impl Calls {
             BatchCall::Pull => {
                 let request = Requests::new(body, of_consumer).only().await?;
                 let response = features.messages.pull(&session, request).await?;
-                self.replies(stream::once(ready(Ok(response))))
+                self.replies(stream::once(ready(Ok(ReferencePeer::refer(peer.as_ref(), response)))))
             }
             BatchCall::Peek => {
                 let request = Requests::new(body, of_consumer).only().await?;
                 let response = features.subscriptions.peek(&session, request).await?;
-                self.replies(stream::once(ready(Ok(response))))
+                self.replies(stream::once(ready(Ok(ReferencePeer::refer(peer.as_ref(), response)))))
             }
         };
         // A client that dialed an advertised address waits for this before it sends its first frame.

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt, stream::MapErr};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{BoxStream, MapErr},
+};
 use geminga_admin::{AccessControl, KafkaTopicConfigurator};
 use geminga_core::{
-    CoreHandle, InboundFrames, OutboxStream, Refusal, RpcAnswer, TierProgressStream, grpc_service,
-    traceparent_of, unreadable,
+    CoreHandle, InboundFrames, OutboxStream, ReferencePeer, Refusal, RpcAnswer, Session,
+    TierProgressStream, grpc_service, traceparent_of, unreadable,
 };
 use geminga_inspect::Inspector;
 use geminga_proto::{
@@ -49,6 +52,18 @@ pub(crate) struct Services {
     pub(crate) features: GrpcServices,
 }
 
+impl Services {
+    /// As `CoreHandle::split_rpc`, for a call in which a relaying broker may use references.
+    fn split_relayed<T>(
+        &self,
+        request: Request<T>,
+    ) -> Result<(Session, Option<ReferencePeer>, T), Refusal> {
+        let session = self.core.session_of(request.extensions());
+        let peer = session.reference_peer(request.metadata())?;
+        Ok((session, peer, request.into_inner()))
+    }
+}
+
 fn replies<T, S>(opened: Result<S, Refusal>) -> RpcAnswer<Replies<S>>
 where
     S: futures::Stream<Item = Result<T, Refusal>>,
@@ -62,18 +77,24 @@ fn inbound<F: 'static>(frames: Streaming<F>) -> InboundFrames<F> {
 
 grpc_service! {
     Publisher for Services in v1;
-    by (features.subscriptions) {
-        publish(PublishRequest) -> PublishResponse;
-    }
     and {
+        async fn publish(&self, request: Request<v1::PublishRequest>) -> RpcAnswer<v1::PublishResponse> {
+            let (session, peer, mut request) = self.split_relayed(request)?;
+            if let Some(peer) = peer {
+                Box::pin(peer.resolve_request(&mut request)).await?;
+            }
+            Ok(Response::new(self.features.subscriptions.publish(&session, request).await?))
+        }
+
         type PublishStreamStream = Replies<OutboxStream<v1::PublishReply>>;
 
         async fn publish_stream(
             &self,
             request: Request<Streaming<v1::PublishFrame>>,
         ) -> RpcAnswer<Self::PublishStreamStream> {
-            let (session, frames) = self.core.split_rpc(request);
-            replies(self.features.publishing.publish_stream(&session, inbound(frames)))
+            let (session, peer, frames) = self.split_relayed(request)?;
+            let frames = session.resolve_frames(peer, inbound(frames));
+            replies(self.features.publishing.publish_stream(&session, frames))
         }
     }
 }
@@ -84,20 +105,29 @@ grpc_service! {
         settle(SettleRequest) -> SettleResponse;
         seek(SeekRequest) -> SeekResponse;
         explain(ExplainRequest) -> ExplainResponse;
-        peek(PeekRequest) -> PeekResponse;
-    }
-    by (features.messages) {
-        pull(PullRequest) -> PullResponse;
     }
     and {
-        type ConsumeStream = Replies<OutboxStream<v1::ConsumeReply>>;
+        async fn peek(&self, request: Request<v1::PeekRequest>) -> RpcAnswer<v1::PeekResponse> {
+            let (session, peer, request) = self.split_relayed(request)?;
+            let response = self.features.subscriptions.peek(&session, request).await?;
+            Ok(Response::new(ReferencePeer::refer(peer.as_ref(), response)))
+        }
+
+        async fn pull(&self, request: Request<v1::PullRequest>) -> RpcAnswer<v1::PullResponse> {
+            let (session, peer, request) = self.split_relayed(request)?;
+            let response = self.features.messages.pull(&session, request).await?;
+            Ok(Response::new(ReferencePeer::refer(peer.as_ref(), response)))
+        }
+
+        type ConsumeStream = Replies<BoxStream<'static, Result<v1::ConsumeReply, Refusal>>>;
 
         async fn consume(
             &self,
             request: Request<Streaming<v1::ConsumeFrame>>,
         ) -> RpcAnswer<Self::ConsumeStream> {
-            let (session, frames) = self.core.split_rpc(request);
-            replies(self.features.subscriptions.consume(&session, inbound(frames)))
+            let (session, peer, frames) = self.split_relayed(request)?;
+            let opened = self.features.subscriptions.consume(&session, inbound(frames))?;
+            replies(Ok(opened.map_ok(move |reply| ReferencePeer::refer(peer.as_ref(), reply)).boxed()))
         }
     }
 }

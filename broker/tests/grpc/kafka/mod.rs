@@ -103,7 +103,7 @@ impl Wire {
         usize::from(!matches!(R::KIND.name(), "SaslHandshake" | "OffsetDelete"))
     }
 
-    async fn send<R: Request>(&mut self, request: &R) {
+    pub(crate) async fn send<R: Request>(&mut self, request: &R) {
         self.send_in(*R::KIND.versions().end(), request).await;
     }
 
@@ -112,7 +112,7 @@ impl Wire {
         self.frame(R::KIND as i16, version, &[&[0][..Self::has_tags::<R>()], &body].concat()).await;
     }
 
-    async fn receive<R: Request>(&mut self) -> Option<R::Response> {
+    pub(crate) async fn receive<R: Request>(&mut self) -> Option<R::Response> {
         self.receive_in::<R>(*R::KIND.versions().end()).await
     }
 

@@ -1,4 +1,4 @@
-//! Reads the partitions of other owners: behind one address, and as their follower. An owner is asked only for partitions that are due,
+//! Reads the partitions of other owners: behind one address, as their follower, and for diskless topics. An owner is asked only for partitions that are due,
 //! and answers at once. The waiting is done here, on the ends that it reports.
 
 use std::{
@@ -7,16 +7,16 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use geminga_core::{ActivityName, LogEnds, ReportedEnds};
+use geminga_core::{ActivityName, LogEnds, RESOLVE_MAX, ReportedEnds};
 use geminga_kafka_protocol::{
     Code, RequestHeader,
     messages::{FetchPartition, FetchRequest, FetchTopic, FetchedPartition},
 };
-use geminga_proto::ids::SegmentId;
+use geminga_proto::ids::{SegmentId, TopicId};
 use geminga_publish::OmittedRun;
 use geminga_records::kafka::Batch;
 use geminga_runtime::budget::Permit;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
     Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, READ_UNCOMMITTED,
@@ -28,8 +28,19 @@ use crate::{client::Client, failure::Failure, in_turns, relay};
 /// The shortest pause after an owner has held records back, as for the delivery rate.
 const HELD_BACK_MIN: Duration = Duration::from_millis(20);
 
-/// An owner's address, and whether this broker asks as its follower.
-type OwnerRoute = (String, bool);
+/// The place from which this broker takes the batches that an owner has chosen.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum BatchSource {
+    #[default]
+    Owner,
+    /// As a follower (RD7). After a failure the client returns to the owner.
+    Bookies,
+    /// For a diskless topic, whose entries lead to staging objects (DL6). After a failure the client stays in its zone.
+    BookiesOrOwner,
+}
+
+/// With the owner's address.
+type OwnerRoute = (String, BatchSource);
 
 pub(super) struct RemotePart {
     pub(super) id: SegmentId,
@@ -56,6 +67,9 @@ impl Fetch<'_> {
         }
         let mut by_owner = BTreeMap::<OwnerRoute, Vec<(Key, RemotePart)>>::new();
         for (key, mut part) in std::mem::take(&mut self.unasked) {
+            if self.client.session.uses_references(part.id.topic) {
+                part.owner.1 = BatchSource::BookiesOrOwner;
+            }
             by_owner.entry(std::mem::take(&mut part.owner)).or_default().push((key, part));
         }
         let free = self.client.kafka.services.groups.delivery_bytes_free() as usize;
@@ -63,8 +77,14 @@ impl Fetch<'_> {
         let mut asked = Vec::new();
         for (owner, parts) in &mut by_owner {
             parts.sort_by_cached_key(|(key, _)| self.state.partitions.get(key).map(|it| it.turn));
-            let answer =
-                ask(self.client, owner.clone(), self.request_for(parts, share), self.header);
+            let topics = match owner.1 {
+                BatchSource::BookiesOrOwner => {
+                    parts.iter().map(|(_, part)| part.id.topic).collect()
+                }
+                BatchSource::Owner | BatchSource::Bookies => Vec::new(),
+            };
+            let request = (self.request_for(parts, share), topics);
+            let answer = ask(self.client, owner.clone(), request, self.header);
             let answer = unless_silent(self.client, owner.0.clone(), deadline, Box::pin(answer));
             asked.push(timeout(PLACING_MAX + READ_MAX, answer));
         }
@@ -196,14 +216,38 @@ async fn unless_silent(
     }
 }
 
+/// `topics` has the topic of each partition, if they are diskless.
 async fn ask(
     client: &Client,
-    (address, is_follower): OwnerRoute,
-    request: FetchRequest,
+    (address, source): OwnerRoute,
+    (request, topics): (FetchRequest, Vec<TopicId>),
     header: &RequestHeader,
 ) -> Result<OwnerAnswer, Failure> {
+    let answer = ask_once(client, (&address, source), &request, header).await?;
+    if source != BatchSource::BookiesOrOwner || answer.partitions.iter().all(Result::is_ok) {
+        return Ok(answer);
+    }
+    for (partition, topic) in answer.partitions.iter().zip(topics) {
+        if partition.is_err() {
+            client.session.suspend_references(topic);
+        }
+    }
+    drop(answer);
+    Box::pin(ask_once(client, (&address, BatchSource::Owner), &request, header)).await
+}
+
+async fn ask_once(
+    client: &Client,
+    (address, source): (&str, BatchSource),
+    request: &FetchRequest,
+    header: &RequestHeader,
+) -> Result<OwnerAnswer, Failure> {
+    let reads_bookies = source != BatchSource::Owner;
     let (response, omitted) =
-        relay::call_omitting(client, &address, &request, header, is_follower).await?;
+        relay::call_omitting(client, address, request, header, reads_bookies).await?;
+    let within =
+        if source == BatchSource::BookiesOrOwner { RESOLVE_MAX } else { PLACING_MAX + READ_MAX };
+    let deadline = Instant::now() + within;
     let mut bytes: u64 = omitted.iter().map(|run| run.bytes).sum();
     let (mut rest, mut filled) = (&omitted[..], Vec::new());
     for topic in response.responses {
@@ -211,12 +255,21 @@ async fn ask(
             let (own, others) =
                 rest.split_at(rest.partition_point(|run| run.partition as usize <= filled.len()));
             (bytes, rest) = (bytes + fetched.records.bytes() as u64, others);
-            filled.push(fill(client, fetched, own));
+            filled.push(fill_by(deadline, client, fetched, own));
         }
     }
     let held = client.kafka.services.subscriptions.hold_delivery_bytes(bytes);
     let pause = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
     Ok(OwnerAnswer { partitions: in_turns(filled).await, pause, held })
+}
+
+async fn fill_by(
+    deadline: Instant,
+    client: &Client,
+    fetched: FetchedPartition,
+    omitted: &[OmittedRun],
+) -> Result<(FetchedPartition, u64), Failure> {
+    timeout_at(deadline, fill(client, fetched, omitted)).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Puts the omitted batches into a partition's records, and counts its messages.

@@ -11,7 +11,10 @@ use geminga_kafka_protocol::{
 use geminga_proto::{ids::SegmentId, reason::Reason};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Fetch, Key, LocalPart, PLACING_MAX, PartitionAnswer, RemotePart, isolation, late};
+use super::{
+    Fetch, Key, LocalPart, PLACING_MAX, PartitionAnswer, RemotePart, isolation, late,
+    relayed::BatchSource,
+};
 use crate::{configs::Kept, failure::Failure, in_turns};
 
 enum Route<'a> {
@@ -28,22 +31,22 @@ async fn find<'a>(
     view: ReadVisibility,
     zone: &str,
 ) -> Result<Route<'a>, Failure> {
-    let (owner, is_followed) = match topic.reader(KAFKA, segment, view).await {
+    let (owner, source) = match topic.reader(KAFKA, segment, view).await {
         Ok(RouteToOwner::Local(reader)) => {
             let from = reader.begin_at(offset).await;
             return Ok(Route::Local(reader, from));
         }
-        Ok(RouteToOwner::Remote(owner)) => (owner, false),
+        Ok(RouteToOwner::Remote(owner)) => (owner, BatchSource::Owner),
         Err(refusal) if refusal.reason == Reason::NotOwner => {
             match topic.followed_owner(KAFKA, segment, zone) {
-                Some(owner) => (owner, true),
+                Some(owner) => (owner, BatchSource::Bookies),
                 None => return Ok(Route::NotOwner(refusal)),
             }
         }
         Err(refusal) => return Err(refusal.into()),
     };
     let (id, ends) = (SegmentId { topic: topic.topic().id, segment }, topic.reported_ends(&owner));
-    Ok(Route::Remote(RemotePart { id, owner: (owner.address, is_followed), ends }))
+    Ok(Route::Remote(RemotePart { id, owner: (owner.address, source), ends }))
 }
 
 /// The routes of these partitions, each with the client's offset, in their order. Only those that are not loaded here need a future.
@@ -145,7 +148,11 @@ impl<'a> Fetch<'a> {
                         match self.state.to_owners.relay_or_refuse(&client.session, id, refusal) {
                             Ok(owner) => {
                                 let ends = topic.reported_ends(&owner);
-                                let part = RemotePart { id, owner: (owner.address, false), ends };
+                                let part = RemotePart {
+                                    id,
+                                    owner: (owner.address, BatchSource::Owner),
+                                    ends,
+                                };
                                 self.unasked.insert(key, part);
                             }
                             Err(refusal) => self.fail(key, Some(id), refusal.into()),
