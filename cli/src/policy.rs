@@ -134,6 +134,7 @@ fn help(name: &str) -> &'static str {
         "offload_above_bytes" => {
             "Closed ledgers are offloaded, oldest first, while bookies hold more than this"
         }
+        "diskless" => "Payloads go straight to object storage: less cost, more latency",
         "delete_lag_ms" => "Delay between offloading a ledger and deleting it from the bookies",
         "retention_ms" => "Messages that every subscription has settled are kept this long",
         "retention_bytes" => {

@@ -8,6 +8,8 @@ mod check;
 mod container;
 mod contexts;
 mod counts;
+mod diskless;
+mod diskless;
 mod doctor;
 mod filters;
 mod first_steps;

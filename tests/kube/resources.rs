@@ -639,3 +639,20 @@ async fn a_subscription_is_ready_once_its_dead_letter_topic_can_exist() {
     kubernetes.apply("TopicNamespace", "shop", shop).await.expect("sound");
     kubernetes.settles("Subscription", "jobs", "True", "AsSpecified").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_resource_sets_diskless_or_says_that_the_object_store_is_missing() {
+    let world = World::start().await;
+    world.topic("plain", json!({"policies": {"diskless": false}})).await;
+    eventually("the policy is set", async || {
+        world.segments("plain").await?;
+        (world.own("plain").await.diskless == Some(0)).then_some(())
+    })
+    .await;
+    world.topic("cheap", json!({"policies": {"diskless": true}})).await;
+    eventually("the status names the setting", async || {
+        let object = world.kubernetes.get("Topic", "cheap").await?;
+        object["status"].to_string().contains("tier.url").then_some(())
+    })
+    .await;
+}

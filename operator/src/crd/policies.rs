@@ -170,6 +170,9 @@ pub struct PolicySpec {
     /// Whether the schema validation of this level spares a topic that has no schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub validation_needs_schema: Option<bool>,
+    /// Whether payloads go straight to object storage, which the cluster must have. That lowers the cost, and raises the latency.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diskless: Option<bool>,
 }
 
 /// Policies by their names on the wire.

@@ -43,6 +43,10 @@ pub(crate) async fn set(
     {
         context.core.require(Feature::PulsarSettings).await?;
     }
+    if set.diskless.is_some() {
+        context.core.require(Feature::Diskless).await?;
+        context.core.check_diskless_store(&set)?;
+    }
     if totals::set_in(&set).next().is_some() {
         let message = "a tenant's totals can be set once every broker and bookie is upgraded";
         let level = Feature::TenantTotals.level();

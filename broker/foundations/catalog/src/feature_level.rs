@@ -32,6 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 #[must_use]
 pub fn unavailable(feature: Feature) -> &'static str {
     match feature {
+        Feature::Diskless => "diskless topics are not available until every node is upgraded",
         Feature::Kafka => {
             "Kafka clients and Kafka's partitioner are not available until every node is upgraded"
         }

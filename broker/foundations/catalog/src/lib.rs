@@ -14,6 +14,7 @@ mod changed_topics;
 mod compaction;
 mod coverage;
 mod dead_letter_topics;
+mod diskless_scopes;
 mod earlier_ttls;
 pub mod feature_level;
 mod group_configs;

@@ -63,6 +63,7 @@ pub const BUILT_IN: Policies = Policies {
     retention_expires_groups: None,
     schema_validation: None,
     validation_needs_schema: None,
+    diskless: None,
     tenant_stored_bytes_max: None,
     tenant_segments_max: None,
     tenant_namespaces_max: None,

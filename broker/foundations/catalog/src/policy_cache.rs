@@ -6,7 +6,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use crate::{
     AnnotatedPolicies, Catalog, CatalogRecord, ConfiguredPolicies, MetadataCache, MirrorPairings,
     PolicyScope,
+    diskless_scopes::DisklessScopes,
     mirrored::inherited,
     policies::{decode, laid_over, own_of},
 };
@@ -56,6 +57,10 @@ impl Level {
     fn of(policies: Policies) -> Self {
         Self { policies: Some(policies), ..Self::default() }
     }
+
+    fn diskless(&self) -> Option<u64> {
+        self.policies?.diskless
+    }
 }
 
 /// Clones share it.
@@ -66,6 +71,9 @@ pub struct PolicyCache {
     levels: Arc<GlobalRwLock<BTreeMap<Key, Level>>>,
     /// The number of levels that have Kafka quotas. It changes under the lock of `levels`.
     with_quotas: Arc<AtomicUsize>,
+    diskless: Arc<GlobalRwLock<DisklessScopes>>,
+    /// False while `diskless` is empty, so that a publish then takes no lock.
+    has_diskless: Arc<AtomicBool>,
 }
 
 impl CachedAcls for PolicyCache {
@@ -76,7 +84,13 @@ impl CachedAcls for PolicyCache {
 
 impl Default for PolicyCache {
     fn default() -> Self {
-        Self { version: watch::Sender::new(0), levels: Arc::default(), with_quotas: Arc::default() }
+        Self {
+            version: watch::Sender::new(0),
+            levels: Arc::default(),
+            with_quotas: Arc::default(),
+            diskless: Arc::default(),
+            has_diskless: Arc::default(),
+        }
     }
 }
 
@@ -156,6 +170,11 @@ impl PolicyCache {
             laid_over(unset, &levels)
         };
         Some(ConfiguredPolicies { policies, sources, ..ConfiguredPolicies::default() })
+    }
+
+    /// Whether the topics of a namespace inherit `diskless`, as last seen.
+    pub fn is_diskless(&self, namespace: &NamespaceName) -> bool {
+        self.has_diskless.load(Ordering::Relaxed) && self.diskless.read().is_on(namespace)
     }
 
     /// The merged policies of a tenant, as last seen.
@@ -284,12 +303,17 @@ impl PolicyCache {
         };
         let quotas = |level: &Level| usize::from(level.kafka_quotas.is_some());
         let mut levels = self.levels.write();
+        let mut diskless = self.diskless.write();
         let mut with_quotas = self.with_quotas.load(Ordering::Relaxed);
         match seen {
             RangeUpdate::All(all, _) => {
                 levels.retain(|key, _| !key.0.starts_with(&prefix.0));
                 levels.extend(all.iter().map(|item| (item.key.clone(), level(item))));
                 with_quotas = levels.values().map(quotas).sum();
+                *diskless = DisklessScopes::default();
+                for (key, level) in levels.iter().filter(|(_, it)| it.diskless().is_some()) {
+                    diskless.set(key, level.diskless());
+                }
             }
             RangeUpdate::Changes(changes) => {
                 for change in changes {
@@ -297,9 +321,13 @@ impl PolicyCache {
                         Change::Put(item) => {
                             let new = level(item);
                             with_quotas += quotas(&new);
+                            diskless.set(&item.key, new.diskless());
                             levels.insert(item.key.clone(), new)
                         }
-                        Change::Deleted { key, .. } => levels.remove(key),
+                        Change::Deleted { key, .. } => {
+                            diskless.set(key, None);
+                            levels.remove(key)
+                        }
                     };
                     with_quotas -= before.as_ref().map_or(0, quotas);
                 }
@@ -309,7 +337,8 @@ impl PolicyCache {
             levels.entry(prefix.clone()).or_insert_with(|| Level::of(Policies::default()));
         }
         self.with_quotas.store(with_quotas, Ordering::Relaxed);
-        drop(levels);
+        self.has_diskless.store(!diskless.is_empty(), Ordering::Relaxed);
+        drop((diskless, levels));
         self.version.send_modify(|version| *version += 1);
     }
 }

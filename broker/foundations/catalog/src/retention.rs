@@ -14,7 +14,8 @@ pub(super) fn has_retention(policies: &Policies) -> bool {
     policies.retention_ms.or(policies.retention_bytes).is_some()
 }
 
-/// Whether any policy is set that a segment's storage acts on, unlike rates and counts.
+/// Whether any policy is set that a segment's storage acts on, unlike rates and counts. `diskless` does not count: it has no
+/// bearing on which messages are kept.
 pub fn has_storage_policy(policies: &Policies) -> bool {
     let others = [
         policies.offload_after_ms,

@@ -27,6 +27,7 @@ fn feature_of(policy: &str) -> Option<Feature> {
     match policy {
         "transaction_timeout_ms_max" | "transactions_max" => Some(Feature::Transactions),
         "schema_validation" => Some(Feature::Schemas),
+        "diskless" => Some(Feature::Diskless),
         "deduplication" => Some(Feature::Pulsar),
         "retention_expires_groups" | "delete_acknowledged" => Some(Feature::RetentionRule),
         "publish_rates_per_segment" | "deliver_rates_per_segment" | "validation_needs_schema" => {

@@ -49,6 +49,7 @@ pub async fn check(
     let asked =
         Vec::from_iter(has_change.then_some(SetPoliciesRequest { scope: name, policies, unset }));
     let changes = parse_changes(&asked)?;
+    shared.check_diskless_store(&policies.unwrap_or_default())?;
     let (topics, next_page_token) = page(shared, &scope, &page_token).await?;
 
     let names = Vec::from_iter(topics.iter().map(|topic| (topic.id, topic.name.clone())));
@@ -123,6 +124,7 @@ async fn page(
 fn deletion_rules(set: &ConfiguredPolicies, segment: u32) -> TierPolicy {
     TierPolicy {
         offload_after: None,
+        diskless: false,
         offload_above_bytes: None,
         delete_lag: Duration::ZERO,
         ..policy_of(set, segment).unwrap_or_else(|| TierPolicy::default().keeping_all())

@@ -236,10 +236,13 @@ pub fn policy_of(set: &ConfiguredPolicies, segment: u32) -> Option<TierPolicy> {
             ..policy
         })
         .map(|policy| if deletes_acknowledged { policy } else { kept_when_read(policy) });
-    let Some(below) = set.deleted_below.get(&segment) else { return policy };
-    // Without a policy, no other messages are deleted with them.
+    let (below, diskless) = (set.deleted_below.get(&segment), set.policies.diskless == Some(1));
+    if below.is_none() && !diskless {
+        return policy;
+    }
+    // Without a policy, neither of these causes any other message to be deleted.
     let policy = policy.unwrap_or_else(|| TierPolicy::default().keeping_all());
-    Some(TierPolicy { deleted_below: Offset(*below), ..policy })
+    Some(TierPolicy { deleted_below: Offset(below.copied().unwrap_or(0)), diskless, ..policy })
 }
 
 /// No retention means for ever, whereas the managed ledger would trim what every subscription has settled. Under
@@ -331,5 +334,22 @@ mod tests {
         assert_eq!(tier_policy(&set), Some(expected));
         let newer = Policies { backlog_action: Some(9), ..set };
         assert_eq!(tier_policy(&newer), None, "an unknown action is not taken for a known one");
+    }
+
+    #[test]
+    fn diskless_changes_no_rule_that_deletes_messages() {
+        let of = |policies| policy_of(&ConfiguredPolicies { policies, ..Default::default() }, 0);
+        let none = Policies::default();
+        for set in [
+            none,
+            Policies { retention_ms: Some(0), ..none },
+            Policies { ttl_ms: Some(5), ..none },
+            Policies { delete_acknowledged: Some(1), ..none },
+        ] {
+            let without = of(set).unwrap_or_else(|| TierPolicy::default().keeping_all());
+            let with = of(Policies { diskless: Some(1), ..set });
+            assert_eq!(with, Some(TierPolicy { diskless: true, ..without }));
+            assert_eq!(of(Policies { diskless: Some(0), ..set }), of(set));
+        }
     }
 }

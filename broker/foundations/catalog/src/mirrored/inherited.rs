@@ -1,4 +1,5 @@
-//! A copy keeps messages by the policies of all levels at its source. Offload and a tenant's totals are each cluster's own. Pure.
+//! A copy keeps messages by the policies of all levels at its source. Offload, `diskless` and a tenant's totals are each cluster's
+//! own. Pure.
 
 use geminga_proto::{
     policies::{FIELDS, Field, Kind},
@@ -13,7 +14,11 @@ fn is_local(field: &Field) -> bool {
     field.kind == Kind::Total
         || matches!(
             field.name,
-            "offload_after_ms" | "offload_above_bytes" | "delete_lag_ms" | "transactions_max"
+            "offload_after_ms"
+                | "offload_above_bytes"
+                | "delete_lag_ms"
+                | "diskless"
+                | "transactions_max"
         )
 }
 
@@ -80,5 +85,11 @@ mod tests {
         let local = Policies { delete_lag_ms: Some(2), ..Policies::default() };
         let source = Policies { offload_after_ms: Some(1), retention_ms: Some(1), ..local };
         assert_eq!(missing_here(&source, &local), ["offload_after_ms"]);
+    }
+
+    #[test]
+    fn a_copy_is_diskless_only_by_the_policy_of_its_own_cluster() {
+        let on = Some(Policies { diskless: Some(1), ..Policies::default() });
+        assert_eq!((with_local(on, None), with_local(None, on)), (None, on));
     }
 }
