@@ -45,6 +45,11 @@ async fn planned(
     let (mut kafka, mut policies) = (KafkaTopic::default(), Default::default());
     configs::apply(configs, (&mut kafka.configs, &mut policies), &around)?;
     configs::check_honoured(&client.kafka.core, &client.session, &BTreeMap::new(), &kafka.configs)?;
+    configs::check_diskless_store(
+        client.kafka.core.has_object_store(),
+        &Default::default(),
+        &policies,
+    )?;
     configs::check_level(&client.kafka.core, &BTreeMap::new(), &kafka.configs).await?;
     Ok(NewTopic {
         segments,

@@ -12,6 +12,7 @@ use geminga_records::kafka::Batch;
 
 use super::*;
 use crate::{
+    diskless::Bucket,
     harness::{Client, Cluster, Pair, eventually, open_consume},
     newer::{kill_and_hold_level, remove_older_broker},
     tier::{self, TOPIC},
@@ -410,4 +411,49 @@ async fn the_admin_api_changes_what_kafkas_clients_see_and_names_each_change() {
     let native = Policies { retention_ms: Some(7), ..Policies::default() };
     set_policies(&client, TOPIC, native, &[]).await;
     assert_eq!(configure("5000", true).await.expect("valid").changed, ["retention.ms"]);
+}
+
+const DISKLESS: &str = "diskless.enable";
+
+#[tokio::test]
+async fn diskless_enable_sets_the_policy_at_creation_and_later() {
+    let bucket = Bucket::new();
+    let cluster = Cluster::start_as(|settings| {
+        listens(&mut settings.broker);
+        bucket.configure(settings);
+    })
+    .await;
+    let (mut wire, client) = (Wire::to(cluster.broker()).await, cluster.client().await);
+    let policy = async || {
+        let found = client.admin().get_policies(GetPoliciesRequest { scope: TOPIC.into() }).await;
+        found.expect("reported").into_inner().own.unwrap_or_default().diskless
+    };
+    assert_eq!(wire.create("t", 1, &[(DISKLESS, "true")]).await, Code::NONE);
+    assert_eq!(policy().await, Some(1));
+    for (value, expected) in [(Some("false"), Some(0)), (Some("true"), Some(1)), (None, None)] {
+        assert_eq!(alter(&mut wire, &[(DISKLESS, value)]).await, Code::NONE);
+        let shown = described(&mut wire, "t").await.into_iter().find(|one| one.name == DISKLESS);
+        assert_eq!(shown.and_then(|one| one.value).as_deref(), value);
+        assert_eq!(policy().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn diskless_enable_is_refused_without_an_object_store_and_before_an_upgrade() {
+    let (mut cluster, mut wire) = with_topic(&[]).await;
+    assert_eq!(wire.create("u", 1, &[(DISKLESS, "true")]).await, Code::INVALID_CONFIG);
+    assert_eq!(alter(&mut wire, &[(DISKLESS, Some("true"))]).await, Code::INVALID_CONFIG);
+
+    kill_and_hold_level(&mut cluster, 17).await;
+    let bucket = Bucket::new();
+    cluster
+        .start_broker(|settings| {
+            listens(&mut settings.broker);
+            bucket.configure(settings);
+        })
+        .await;
+    let mut wire = Wire::to(cluster.broker()).await;
+    assert_ne!(wire.create("u", 1, &[(DISKLESS, "true")]).await, Code::NONE);
+    assert_ne!(alter(&mut wire, &[(DISKLESS, Some("true"))]).await, Code::NONE);
+    assert_eq!(wire.create("u", 1, &[]).await, Code::NONE);
 }

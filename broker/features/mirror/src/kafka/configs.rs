@@ -17,7 +17,8 @@ use crate::{blocking, in_turns, warning};
 
 pub(super) const MESSAGE_BYTES: &str = "max.message.bytes";
 /// Prefixes of the names about Kafka's own replicas and storage tiers, each with the reason.
-const NOT_COPIED: [(&str, &str); 4] = [
+const NOT_COPIED: [(&str, &str); 5] = [
+    ("diskless.", "set the policy diskless on the namespace"),
     ("follower.replication.", "it names Kafka's brokers"),
     ("leader.replication.", "it names Kafka's brokers"),
     ("local.retention.", "set offload on the namespace"),

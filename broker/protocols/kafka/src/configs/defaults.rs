@@ -11,7 +11,7 @@ use geminga_proto::storage::v1::{KafkaTopic, kafka_topic::CopiedDefault};
 
 use super::{
     policies::{Changes, OF_CLUSTER, OF_DEFAULT, OF_TOPIC},
-    table::{KNOWN, RETENTION_BYTES, RETENTION_MS},
+    table::{DISKLESS, KNOWN, RETENTION_BYTES, RETENTION_MS},
 };
 
 pub(super) type Defaults = BTreeMap<String, CopiedDefault>;
@@ -74,6 +74,9 @@ pub(super) fn following(source: &SourceConfigs, copy: &KafkaTopic) -> (Changes, 
     }
     changes.retain(|name, _| !is_missing(name));
     changes.extend(source.own.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+    // Each cluster decides for itself where it stores payloads.
+    changes.remove(DISKLESS);
+    defaults.remove(DISKLESS);
     (changes, defaults)
 }
 
@@ -187,5 +190,15 @@ mod tests {
         assert_eq!(promoted.shown(RETENTION_MS), (QUARTER.to_owned(), OF_DEFAULT));
         copy.follow(&[], &defaults);
         assert_eq!(copy, plain);
+    }
+
+    #[test]
+    fn a_copy_does_not_follow_its_source_into_or_out_of_diskless() {
+        let mut copy = Mirrored::default();
+        copy.follow(&[(DISKLESS, "true")], &[]);
+        assert_eq!(copy.own.diskless, None);
+        copy.change(DISKLESS, Some("true"));
+        copy.follow(&[], &[(DISKLESS, "false", OF_DEFAULT)]);
+        assert_eq!(copy.own.diskless, Some(1));
     }
 }

@@ -13,7 +13,8 @@ use geminga_proto::{
 use geminga_runtime::boxed;
 
 use super::{
-    Changes, Kept, Said, Surroundings, abilities, apply, check_honoured, check_level,
+    Changes, Kept, Said, Surroundings, abilities, apply, check_diskless_store, check_honoured,
+    check_level,
     defaults::{Defaults, following, over_defaults},
     shown, surroundings,
     table::checked,
@@ -168,6 +169,9 @@ fn configure<'a>(
         let (said, own) = edit.tried().map_err(|why| Refusal::request(why.message))?;
         let before = &topic.kafka.configs;
         check_honoured(&kafka.core, session, before, &said)
+            .and_then(|()| {
+                check_diskless_store(kafka.core.has_object_store(), &topic.own_policies(), &own)
+            })
             .map_err(|why| Refusal::request(why.message))?;
         check_level(&kafka.core, before, &said).await?;
         if !validate_only {
@@ -193,8 +197,9 @@ async fn check_for_new_topic(
 ) -> Result<(), Refusal> {
     // Without its namespace the topic is just missing.
     let Ok(around) = surroundings(core, session, name, None).await else { return Ok(()) };
-    let mut said = Said::new();
-    apply(changes, (&mut said, &mut Policies::default()), &around)
+    let (mut said, mut own) = (Said::new(), Policies::default());
+    apply(changes, (&mut said, &mut own), &around)
+        .and_then(|()| check_diskless_store(core.has_object_store(), &Policies::default(), &own))
         .and_then(|()| check_honoured(core, session, &Said::new(), &said))
         .map_err(|why| Refusal::request(why.message))?;
     check_level(core, &Said::new(), &said).await

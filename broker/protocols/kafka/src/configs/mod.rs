@@ -2,6 +2,7 @@
 
 mod broker;
 mod defaults;
+mod diskless;
 mod edit;
 mod honoured;
 mod intake;
@@ -30,17 +31,18 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
+pub(super) use self::{
+    diskless::check_store as check_diskless_store,
+    intake::stored_form,
+    kept::Kept,
+    policies::{Changes, Made, Surroundings, apply, shown},
+};
 use self::{
     edit::Edit,
     honoured::Abilities,
     kept::Said,
     policies::needs_upgrade,
-    table::{default_list, invalid, items},
-};
-pub(super) use self::{
-    intake::stored_form,
-    kept::Kept,
-    policies::{Changes, Made, Surroundings, apply, shown},
+    table::{DISKLESS, default_list, invalid, items},
 };
 use super::{client::Client, distinct, failure::Failure, share};
 
@@ -181,7 +183,13 @@ pub(super) async fn check_level(
     before: &Said,
     after: &Said,
 ) -> Result<(), Refusal> {
-    let needed = if needs_upgrade(before, after) { Feature::KafkaApplications.level() } else { 0 };
+    let needed = if after.contains_key(DISKLESS) && before.get(DISKLESS) != after.get(DISKLESS) {
+        Feature::Diskless.level()
+    } else if needs_upgrade(before, after) {
+        Feature::KafkaApplications.level()
+    } else {
+        0
+    };
     let words = "this topic configuration can be set once every broker and bookie is upgraded";
     core.require_feature_level(needed, words).await
 }
@@ -303,7 +311,8 @@ async fn altered(
         let topic = session.stored_topic(&name).await?;
         let changes = changes(&topic)?;
         let edit = Edit::new(&client.kafka.core, session, &topic, changes).await?;
-        let (tried, _) = edit.tried()?;
+        let (tried, own) = edit.tried()?;
+        check_diskless_store(client.kafka.core.has_object_store(), &topic.own_policies(), &own)?;
         check_honoured(&client.kafka.core, session, &topic.kafka.configs, &tried)?;
         check_level(&client.kafka.core, &topic.kafka.configs, &tried).await?;
         if !only_checks {

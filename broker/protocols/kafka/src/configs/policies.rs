@@ -13,10 +13,11 @@ use geminga_proto::{
 };
 
 use super::{
+    diskless,
     kept::{Kept, Said},
     table::{
-        DELETE_RETENTION_MS, INTERNAL_SEGMENT_BYTES, KNOWN, LAG_MAX_MS, LAG_MIN_MS, MESSAGE_BYTES,
-        RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, checked, invalid,
+        DELETE_RETENTION_MS, DISKLESS, INTERNAL_SEGMENT_BYTES, KNOWN, LAG_MAX_MS, LAG_MIN_MS,
+        MESSAGE_BYTES, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, checked, invalid,
     },
     tiers,
 };
@@ -141,6 +142,9 @@ pub(crate) fn apply(
     if around.expires_groups {
         tiers::offload(was, kept, own);
     }
+    if changed.contains(&DISKLESS) {
+        diskless::apply(was, kept, own);
+    }
     let has_new_size = is_changed(SEGMENT_BYTES) || is_changed(INTERNAL_SEGMENT_BYTES);
     if was.compacts() != kept.compacts() || (has_new_size && kept.compacts()) {
         let bytes = kept.number(INTERNAL_SEGMENT_BYTES).or(kept.number(SEGMENT_BYTES));
@@ -182,6 +186,8 @@ fn adopt(
         (RETENTION_BYTES, Made::ForKafka) if number >= 0 => {
             own.retention_bytes = Some(limit(number, BYTES_MAX));
         }
+        (DISKLESS, Made::Natively) => return false,
+        (DISKLESS, _) => own.diskless = Some(u64::from(value == "true")),
         _ => {}
     }
     true
@@ -295,6 +301,7 @@ pub(crate) fn shown(
             (RETENTION_BYTES, _) => {
                 of_policy(name, own.retention_bytes.or(above.retention_bytes), BYTES_MAX)
             }
+            (DISKLESS, _) => (diskless::shown(kept, own, above)?, OF_CLUSTER),
             (MESSAGE_BYTES, None) => (message_bytes.to_string(), OF_DEFAULT),
             (_, value) => (value.or(default)?.to_owned(), OF_DEFAULT),
         };

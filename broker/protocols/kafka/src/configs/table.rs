@@ -9,6 +9,7 @@ pub(super) const COMPRESSION: &str = "compression.type";
 pub(super) const GZIP_LEVEL: &str = "compression.gzip.level";
 pub(super) const ZSTD_LEVEL: &str = "compression.zstd.level";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
+pub(super) const DISKLESS: &str = "diskless.enable";
 pub(super) const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 pub(super) const LAG_MAX_MS: &str = "max.compaction.lag.ms";
 pub(super) const LAG_MIN_MS: &str = "min.compaction.lag.ms";
@@ -55,6 +56,7 @@ pub(super) const KNOWN: &[(&str, Option<&str>, Values)] = &[
     (COMPRESSION, Some("producer"), OneOf(COMPRESSIONS)),
     (ZSTD_LEVEL, Some("3"), Int(-131_072, 22)),
     (DELETE_RETENTION_MS, Some("86400000"), Long(0)),
+    (DISKLESS, None, Flag),
     ("file.delete.delay.ms", Some("60000"), Long(0)),
     ("flush.messages", Some(NO_LIMIT), Long(1)),
     ("flush.ms", Some(NO_LIMIT), Long(0)),

@@ -220,3 +220,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn diskless_enable_sets_only_its_policy_and_shows_the_value_in_force() {
+    let shown = |topic: &Topic| {
+        let found = topic.shown().into_iter().find(|one| one.name == DISKLESS);
+        found.map(|one| (one.value == Some("true".to_owned()), one.config_source))
+    };
+    let (plain, mut topic) = (Topic::made(&[]), Topic::made(&[(DISKLESS, Some("TRUE"))]));
+    assert_eq!(topic.own, Policies { diskless: Some(1), ..plain.own });
+    assert_eq!((shown(&plain), shown(&topic)), (None, Some((true, OF_TOPIC))));
+
+    topic.around.above.diskless = Some(1);
+    topic.change(&[(DISKLESS, Some("false"))]).expect("valid");
+    assert_eq!((topic.own.diskless, shown(&topic)), (Some(0), Some((false, OF_TOPIC))));
+    topic.change(&[(DISKLESS, None)]).expect("valid");
+    assert_eq!((topic.own, shown(&topic)), (plain.own, Some((true, OF_CLUSTER))));
+    topic.change(&[(DISKLESS, Some("true"))]).expect("valid");
+    assert_eq!(topic.own.diskless, Some(1), "it no longer follows the namespace");
+
+    topic.own.diskless = Some(0);
+    assert_eq!(topic.value(DISKLESS), "false");
+    topic.change(&[(DISKLESS, None)]).expect("valid");
+    assert_eq!(topic.own.diskless, Some(0), "a native change stays");
+    assert!(topic.change(&[(DISKLESS, Some("maybe"))]).is_err());
+}
