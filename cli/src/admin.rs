@@ -474,7 +474,10 @@ fn describe(topic: &Topic, format: Format) -> Result<(), Failure> {
         "{kept} of {} published",
         sum(|state| state.next_offset.saturating_sub(state.skipped_offsets))
     );
-    let stored = output::size(sum(|state| state.stored_bytes));
+    let stored = match (output::size(sum(|it| it.stored_bytes)), sum(|it| it.staged_bytes)) {
+        (stored, 0) => stored,
+        (stored, staged) => format!("{stored}, {} of it in staging objects", output::size(staged)),
+    };
     let scheduled = topic.scheduled_messages.map(|count| format!("; {count} scheduled"));
     let (messages, stored) = match known.count() {
         known if known == all => (counts, stored),
@@ -544,6 +547,7 @@ fn segment_row(topic: &Topic, layout: &Layout, info: &SegmentInfo) -> Value {
         state["next_offset"] = known(found.next_offset);
         state["stable_offset"] = known(found.stable_offset.unwrap_or(found.next_offset));
         state["stored_bytes"] = known(found.stored_bytes);
+        state["staged_bytes"] = known(found.staged_bytes);
         state["ledgers"] = known(found.ledgers.into());
         if found.compacted_to > 0 {
             state["compacted_to"] = found.compacted_to.into();

@@ -44,10 +44,11 @@ pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Fail
     }
     let tenants: Vec<Value> = listed.tenants.iter().map(|one| sizes("tenant", one)).collect();
     let topics: Vec<Value> = listed.topics.iter().map(|one| topic(one, global.output)).collect();
+    let sum = listed.sum.unwrap_or_default();
     if global.output != Format::Table {
-        let sum = listed.sum.unwrap_or_default();
         let all = json!({
             "bookie_bytes": sum.bookie_bytes,
+            "staged_bytes": sum.staged_bytes,
             "object_bytes": sum.object_bytes,
             "counted": output::time_or_none(listed.counted_at_ms),
             "topic_count": listed.total,
@@ -56,8 +57,12 @@ pub(crate) async fn run(args: DiskUsageArgs, global: &Global) -> Result<(), Fail
         });
         return output::document(global.output, &all);
     }
-    output::list(Format::Table, &["tenant", "bookie_bytes", "object_bytes"], tenants)?;
-    output::section("", &["topic", "bookie_bytes", "object_bytes", "kept_by"], &topics)?;
+    let places: &[&str] = match sum.staged_bytes {
+        0 => &["bookie_bytes", "object_bytes"],
+        _ => &["bookie_bytes", "staged_bytes", "object_bytes"],
+    };
+    output::list(Format::Table, &[&["tenant"], places].concat(), tenants)?;
+    output::section("", &[&["topic"], places, &["kept_by"]].concat(), &topics)?;
     if listed.total == 0 {
         output::note(
             "no topic in this scope and within your grants stores messages; name a topic as TENANT/NAMESPACE/TOPIC",
@@ -83,7 +88,12 @@ fn is_incomplete(usage: &DiskUsage) -> bool {
 }
 
 fn sizes(key: &str, usage: &DiskUsage) -> Value {
-    json!({key: usage.name, "bookie_bytes": usage.bookie_bytes, "object_bytes": usage.object_bytes})
+    json!({
+        key: usage.name,
+        "bookie_bytes": usage.bookie_bytes,
+        "staged_bytes": usage.staged_bytes,
+        "object_bytes": usage.object_bytes,
+    })
 }
 
 fn topic(usage: &DiskUsage, format: Format) -> Value {

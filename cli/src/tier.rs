@@ -27,16 +27,12 @@ pub(crate) async fn tier(command: TierCommand, global: &Global) -> Result<(), Fa
     match command {
         TierCommand::Status { topic } => {
             let segments = admin.tier_status(&topic_name(&topic)?).await?;
-            let columns = [
-                "segment",
-                "ledgers",
-                "uploading",
-                "both",
-                "object_only",
-                "bytes_bookies",
-                "bytes_objects",
-                "last_error",
-            ];
+            let mut columns =
+                vec!["segment", "ledgers", "uploading", "both", "object_only", "bytes_bookies"];
+            if segments.iter().any(|segment| segment.bytes_staged > 0) {
+                columns.push("bytes_staged");
+            }
+            columns.extend(["bytes_objects", "last_error"]);
             output::list(global.output, &columns, segments.iter().map(segment_row))
         }
         TierCommand::Offload { topic, roll } => {
@@ -109,6 +105,7 @@ fn segment_row(segment: &pb::SegmentTier) -> Value {
         "both": segment.ledgers_uploaded,
         "object_only": segment.ledgers_object_only,
         "bytes_bookies": segment.bytes_bookies,
+        "bytes_staged": segment.bytes_staged,
         "bytes_objects": segment.bytes_objects,
         "first_offset": segment.first_offset,
         "next_offset": segment.next_offset,

@@ -71,6 +71,20 @@ test('storage shows what an offload moved to objects', async ({ page, sandbox })
   await expect(rows(page, 'Fragments')).toHaveText([/bookie-0/]);
 });
 
+test('a topic is made diskless, and storage shows its staged bytes', async ({ page, sandbox }) => {
+  const server = await standalone(sandbox, ['--tier-url', `file://${sandbox.dir}/cold`]);
+  const topic = await server.topic('public/default/cheap');
+  await page.goto(server.page('/topics/public/default/cheap/policies'));
+  await change(page, 'Set diskless', { Value: 'on' });
+  await expect(row(page, 'Retention', 'diskless')).toContainText('disklessontopic');
+  await page.goto(server.page('/topics/public/default/cheap/storage'));
+  // The policy reaches the segment a moment later.
+  await expect(async () => {
+    await server.publish(topic, [{ value_base64: randomBytes(100_000).toString('base64') }]);
+    await expect(stat(page, 'In staging objects')).toHaveText(/KiB$/);
+  }).toPass();
+});
+
 test('a topic is created, given a policy and a subscription, and deleted only once its name is typed', async ({
   page,
   server,

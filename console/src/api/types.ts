@@ -89,6 +89,7 @@ export type SegmentTier = {
   ledgers_uploaded: number;
   ledgers_object_only: number;
   bytes_bookies: number;
+  bytes_staged: number;
   bytes_objects: number;
   last_error: string;
 };

@@ -13,7 +13,7 @@ import { type Columns, Table } from '../ui/Table';
 import { TABS } from './Tenants';
 
 type Keeper = { kind: string; subscription: string; bytes: number; advice: string; command: string };
-type Usage = { name: string; bookie_bytes: number; object_bytes: number; keepers: Keeper[] };
+type Usage = { name: string; bookie_bytes: number; staged_bytes: number; object_bytes: number; keepers: Keeper[] };
 type Usages = { topics: Usage[]; total: number; tenants: Usage[]; sum?: Usage; silent_brokers: string[]; counted_at_ms: number };
 
 const SIZE = 25;
@@ -23,13 +23,21 @@ const KEEPERS = 2;
 export const useDiskUsage = (request: Query): Polled<Usages> =>
   usePoll<Usages>(withQuery('/console/disk', request), { keep: true, everyMs: 10_000 });
 
+/** Only diskless topics have such bytes. */
+export const stagedStat = (staged: number) =>
+  staged > 0 ? [{ label: 'In staging objects', value: bytes(staged), note: 'diskless' }] : [];
+
 export function Disk() {
   const query = useQuery();
   const [contains, scope, objects] = [query.text('q').trim(), query.text('scope'), query.text('by') === 'objects'];
   const usage = useDiskUsage({ contains, scope, by_object_bytes: objects, skip: query.number('at'), page_size: SIZE });
   const sort = (by: string, now: boolean) => ({ href: query.link({ by, at: '' }), now });
+  const staged: Columns<Usage> = usage.data?.sum?.staged_bytes
+    ? [{ title: 'Staged', look: 'number', cell: (u) => bytes(u.staged_bytes) }]
+    : [];
   const sizes: Columns<Usage> = [
     { title: 'On bookies', look: 'number', cell: (u) => bytes(u.bookie_bytes), sort: sort('', !objects) },
+    ...staged,
     { title: 'In objects', look: 'number', cell: (u) => bytes(u.object_bytes), sort: sort('objects', objects) },
   ];
   const byTopic: Columns<Usage> = [
@@ -81,6 +89,7 @@ export function Disk() {
               <Stats
                 of={[
                   { label: 'On bookies', value: bytes(sum.bookie_bytes), note: 'one copy' },
+                  ...stagedStat(sum.staged_bytes),
                   { label: 'In object storage', value: bytes(sum.object_bytes) },
                   { label: 'Topics', value: count(total), note: `counted at ${clock(counted_at_ms)}` },
                 ]}

@@ -27,10 +27,10 @@ test.each(['no', 'NULL', '~', '007', '1e3', '-', '.inf', '2026-01-31'])('a topic
 });
 
 test('a topic of Pulsar clients keeps its partitioner and its policies in YAML', () => {
-  const own = { deduplication: 0, schema_validation: 'SCHEMA_VALIDATION_UNSPECIFIED' };
+  const own = { deduplication: 0, diskless: 1, schema_validation: 'SCHEMA_VALIDATION_UNSPECIFIED' };
   expect(parse(topicObject('a/b/c', 2, own, 'pulsar'), { version: '1.1' }).spec).toMatchObject({
     partitioner: 'Pulsar',
-    policies: { deduplication: false, schemaValidation: 'Disabled' },
+    policies: { deduplication: false, diskless: true, schemaValidation: 'Disabled' },
   });
 });
 

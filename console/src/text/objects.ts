@@ -46,7 +46,7 @@ function object(kind: string, name: string, spec: Tree): string {
 }
 
 function policy(name: string, value: PolicyValues[string]) {
-  if (/^(deduplication|delete_acknowledged|retention_expires_groups|validation_needs_schema)$|_per_segment$/.test(name))
+  if (/^(deduplication|delete_acknowledged|diskless|retention_expires_groups|validation_needs_schema)$|_per_segment$/.test(name))
     return value === 1;
   if (value === 'SCHEMA_VALIDATION_UNSPECIFIED') return 'Disabled';
   return typeof value === 'string' ? pascal(word(value)) : value;

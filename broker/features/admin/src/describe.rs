@@ -118,6 +118,7 @@ fn summarized(segment: u32, summary: &SegmentSummary) -> SegmentState {
         next_offset: summary.next_offset,
         first_offset: summary.first_offset,
         stored_bytes: summary.stored_bytes,
+        staged_bytes: summary.staged_bytes,
         ledgers: summary.ledgers,
         compacted_to: summary.compacted_to,
         compacted_messages: summary.compacted_messages,
@@ -167,6 +168,7 @@ pub fn tier(segment: &Segment) -> SegmentTier {
         ledgers_object_only: status.ledgers_object_only,
         bytes_bookies: status.bytes_bookies,
         bytes_objects: status.bytes_objects,
+        bytes_staged: segment.ledger().stats().staged_bytes,
         first_offset: status.first_offset.0,
         next_offset: status.next_offset.0,
         last_error: status.last_error,
@@ -207,6 +209,7 @@ fn of_tier(policy: &TierPolicy) -> Policies {
         backlog_quota_ms: policy.backlog_quota_ms,
         backlog_action: Some(backlog_action(policy.backlog_action).into()),
         compact_after_bytes: policy.compact_after_bytes,
+        diskless: policy.diskless.then_some(1),
         ..Policies::default()
     }
 }

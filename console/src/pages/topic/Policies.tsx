@@ -27,6 +27,7 @@ const GROUPS: Record<string, Record<string, string>> = {
     offload_after_ms: 'Closed ledgers are offloaded to object storage at this age',
     offload_above_bytes: 'Ledgers are offloaded while bookies hold more than this',
     delete_lag_ms: 'An offloaded ledger stays on bookies this long',
+    diskless: 'Payloads go straight to object storage: less cost, more latency',
     compact_after_bytes: 'A segment is compacted after this much new data',
   },
   Limits: {
@@ -58,6 +59,7 @@ const scopeOf = (topic: string, name: string) =>
 const CHOICES: Record<string, Record<string, string>> = {
   backlog_action: { BACKLOG_ACTION_REJECT: 'reject', BACKLOG_ACTION_HOLD: 'hold', BACKLOG_ACTION_EVICT_OLDEST: 'evict-oldest' },
   schema_validation: { SCHEMA_VALIDATION_UNSPECIFIED: 'off', SCHEMA_VALIDATION_ID: 'id', SCHEMA_VALIDATION_PAYLOAD: 'payload' },
+  diskless: { '0': 'off', '1': 'on' },
   deduplication: { '0': 'off', '1': 'on' },
   delete_acknowledged: { '0': 'off', '1': 'on' },
   retention_expires_groups: { '0': 'off', '1': 'on' },

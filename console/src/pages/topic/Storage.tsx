@@ -10,7 +10,7 @@ import { Section } from '../../ui/Page';
 import { Shown } from '../../ui/Problem';
 import { type Columns, Table } from '../../ui/Table';
 import { LedgerList } from '../cluster/Ledgers';
-import { Keepers, useDiskUsage } from '../Disk';
+import { Keepers, stagedStat, useDiskUsage } from '../Disk';
 import { useActivity } from './useActivity';
 
 const COLUMNS: Columns<SegmentTier> = [
@@ -42,6 +42,7 @@ export function Storage({ found, rights }: { found: Topic; rights: Rights }) {
               of={[
                 { label: 'Stored', value: stored, note: 'in either tier' },
                 { label: 'On bookies', value: usage?.sum ? bytes(usage.sum.bookie_bytes) : <Unknown />, note: 'one copy' },
+                ...stagedStat(sum(segments, (s) => s.bytes_staged)),
                 {
                   label: 'In object storage',
                   value: bytes(sum(segments, (s) => s.bytes_objects)),

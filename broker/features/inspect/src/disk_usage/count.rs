@@ -148,6 +148,7 @@ fn of_topic(id: TopicId, parts: &[(TopicId, DiskUsage)], is_restored: bool) -> D
     for (of, part) in parts.iter().filter(|(of, _)| of.visible() == id) {
         sum.bookie_bytes += part.bookie_bytes;
         sum.object_bytes += part.object_bytes;
+        sum.staged_bytes += part.staged_bytes;
         if *of == id {
             for one in &part.keepers {
                 let kind = match one.kind() {

@@ -66,6 +66,7 @@ impl Log<'_> {
             name: String::new(),
             bookie_bytes: view + list.data.iter().map(Listed::bookie_bytes).sum::<u64>(),
             object_bytes: list.data.iter().map(Listed::object_bytes).sum(),
+            staged_bytes: list.data.iter().map(Listed::staged_bytes).sum(),
             keepers,
         }
     }

@@ -56,10 +56,13 @@ pub(crate) async fn list(
         for total in [&mut sum, tenants.entry(tenant).or_insert_with(new)] {
             total.bookie_bytes += usage.bookie_bytes;
             total.object_bytes += usage.object_bytes;
+            total.staged_bytes += usage.staged_bytes;
         }
     }
-    let weight =
-        |one: &DiskUsage| if request.by_object_bytes { one.object_bytes } else { one.bookie_bytes };
+    let weight = |one: &DiskUsage| match request.by_object_bytes {
+        true => one.object_bytes + one.staged_bytes,
+        false => one.bookie_bytes,
+    };
     let topics = page(&found, |row| weight(&row.1), request.skip as usize, size);
     let tenants: Vec<&DiskUsage> = tenants.values().collect();
     Ok(ListDiskUsageResponse {
