@@ -110,6 +110,10 @@ pub enum ParsedKey {
     AccessVersion,
     /// `secrets/relay`
     RelayKey,
+    /// `staging/state`
+    StagingState,
+    /// `staging/pins/<ledger>`
+    StagingPin(LedgerId),
 }
 
 /// A kind of key in a namespace's AMQP topology.
@@ -595,6 +599,24 @@ pub fn object_store_vote(purpose: &str, broker: &str) -> Key {
     key(format!("object-stores/{}/{}", escape(purpose), escape(broker)))
 }
 
+/// The generation and the floor of staging objects (DL3). Never deleted.
+#[must_use]
+pub fn staging_state() -> Key {
+    key("staging/state".to_owned())
+}
+
+/// The oldest generation of staging objects that a ledger may refer to (DL2).
+#[must_use]
+pub fn staging_pin(ledger: LedgerId) -> Key {
+    key(format!("staging/pins/{:016x}", ledger.0))
+}
+
+/// The pins of all ledgers.
+#[must_use]
+pub fn staging_pins() -> Key {
+    key("staging/pins/".to_owned())
+}
+
 /// Parses a key. None for bytes that no builder in this module produces.
 #[must_use]
 pub fn parse(key: &Key) -> Option<ParsedKey> {
@@ -628,6 +650,8 @@ pub fn parse(key: &Key) -> Option<ParsedKey> {
             _ => return None,
         },
         "secrets" if rest == "relay" => ParsedKey::RelayKey,
+        "staging" if rest == "state" => ParsedKey::StagingState,
+        "staging" => ParsedKey::StagingPin(LedgerId(hex_64(rest.strip_prefix("pins/")?)?)),
         "counters" => ParsedKey::Counter(unescape(rest)?),
         "ledgers" => ParsedKey::Ledger(LedgerId(hex_64(rest)?)),
         "segments" => {

@@ -74,6 +74,8 @@ fn any_key() -> impl Strategy<Value = (Key, ParsedKey)> {
         Just((clock(), ParsedKey::Clock)),
         Just((paired(), ParsedKey::Paired)),
         Just((pins(), ParsedKey::Pins)),
+        Just((staging_state(), ParsedKey::StagingState)),
+        any::<u64>().prop_map(LedgerId).prop_map(|id| (staging_pin(id), ParsedKey::StagingPin(id))),
         Just((amqp_global_parameters(), ParsedKey::AmqpGlobalParameters)),
         any::<u64>()
             .prop_map(TopicId)
