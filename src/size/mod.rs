@@ -1,5 +1,6 @@
-//! `geminga size`: the brokers, bookies, disks and network that a workload needs. It asks no server.
+//! `geminga size`: the brokers, bookies, disks and network that a workload needs, and its monthly cost. It asks no server.
 
+mod cost;
 mod model;
 #[cfg(test)]
 mod tests;
@@ -10,9 +11,15 @@ use geminga_cli::{Failure, Format, output};
 use geminga_runtime::units::{ByteSize, Period, UnitError};
 use serde_json::{Value, json};
 
-use self::model::{Nodes, Plan};
+use self::{
+    cost::{Comparison, MonthlyCost},
+    model::{Nodes, Plan, Unsized},
+};
 
 const MACHINES: &str = "Machines";
+const COST: &str = "Monthly cost (the default prices are in US dollars)";
+/// With higher prices a cost may be no finite number.
+const PRICE_MAX: f64 = 1e9;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -20,6 +27,8 @@ pub(crate) struct Args {
     workload: Workload,
     #[command(flatten)]
     machines: Machines,
+    #[command(flatten)]
+    prices: Prices,
 }
 
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -72,6 +81,36 @@ struct Machines {
     zones: u32,
 }
 
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Prices {
+    /// Price of a GiB from one zone to another, both sides together.
+    #[arg(long = "price-cross-zone", default_value_t = 0.02, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    cross_zone: f64,
+    /// Price of 1,000 PUT requests to object storage.
+    #[arg(long = "price-puts", default_value_t = 0.005, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    puts: f64,
+    /// Price of 1,000 GET requests to object storage.
+    #[arg(long = "price-gets", default_value_t = 0.0004, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    gets: f64,
+    /// Price of a GiB in object storage for a month.
+    #[arg(long = "price-objects", default_value_t = 0.023, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    objects: f64,
+    /// Price of a GiB of disk for a month.
+    #[arg(long = "price-disk", default_value_t = 0.08, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    disk: f64,
+    /// Price of a core with its memory for an hour.
+    #[arg(long = "price-core", default_value_t = 0.05, value_name = "PRICE", value_parser = price, help_heading = COST)]
+    core: f64,
+    /// Number of segments that get messages, which decides the requests of diskless topics. Default: the planned number.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000), help_heading = COST)]
+    segments: Option<u64>,
+}
+
+fn price(text: &str) -> Result<f64, String> {
+    let price = text.parse::<f64>().ok().filter(|price| (0.0..=PRICE_MAX).contains(price));
+    price.ok_or_else(|| "expected a price without a currency, such as 0.02".to_owned())
+}
+
 /// `5000`, `200k` or `1.5M`.
 fn rate(text: &str) -> Result<u64, String> {
     let scaled = |(suffix, factor): (char, f64)| {
@@ -97,11 +136,12 @@ fn gbits(text: &str) -> Result<f64, String> {
 }
 
 pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
-    let plan = model::plan(&args.workload, &args.machines)
-        .map_err(|error| Failure::usage(error.to_string(), "size"))?;
+    let usage = |error: Unsized| Failure::usage(error.to_string(), "size");
+    let plan = model::plan(&args.workload, &args.machines).map_err(usage)?;
+    let cost = cost::compare(&args.workload, &args.machines, &plan, &args.prices).map_err(usage)?;
     match format {
-        Format::Table => output::fields(&rows(&plan))?,
-        Format::Json | Format::Yaml => output::document(format, &document(&plan))?,
+        Format::Table => output::fields(&rows(&plan, &cost))?,
+        Format::Json | Format::Yaml => output::document(format, &document(&plan, &cost))?,
     }
     if plan.is_rewritten {
         output::note(
@@ -116,10 +156,13 @@ pub(crate) fn run(args: &Args, format: Format) -> Result<(), Failure> {
     output::note(
         "This is modelled, for half of each node's cores and bandwidth. Check it on your machines with `geminga bench`.",
     );
+    output::note(
+        "The costs are a model too, and leave out etcd. Give your own prices with the --price flags.",
+    );
     Ok(())
 }
 
-fn rows(plan: &Plan) -> Vec<(&'static str, String)> {
+fn rows(plan: &Plan, cost: &Comparison) -> Vec<(&'static str, String)> {
     let counted = |one: model::Count| format!("{} ({})", one.count, one.limited_by);
     let rate = |bytes: u64| format!("{}/s", output::size(bytes));
     let each = |nodes: &Nodes| {
@@ -127,6 +170,13 @@ fn rows(plan: &Plan) -> Vec<(&'static str, String)> {
         format!("{:.1} cores busy, {received} in, {sent} out", nodes.busy_cores)
     };
     let (disk, traffic) = (output::size(plan.disk_bytes), rate(plan.disk_bytes_per_second));
+    let bill = |cost: &MonthlyCost| {
+        let MonthlyCost { cross_zone, requests, object_storage, disks, cores } = cost;
+        format!(
+            "{:.0} (zones {cross_zone:.0}, requests {requests:.0}, objects {object_storage:.0}, disks {disks:.0}, cores {cores:.0})",
+            cost.total()
+        )
+    };
     vec![
         ("brokers (limited by)", counted(plan.brokers.needed)),
         ("bookies (limited by)", counted(plan.bookies.needed)),
@@ -137,10 +187,12 @@ fn rows(plan: &Plan) -> Vec<(&'static str, String)> {
         ("data on bookies", output::size(plan.live_bytes)),
         ("data in object storage", output::size(plan.object_bytes)),
         ("traffic between zones", rate(plan.cross_zone_bytes_per_second)),
+        ("monthly cost", bill(&cost.ordinary)),
+        ("monthly cost, diskless", bill(&cost.diskless)),
     ]
 }
 
-fn document(plan: &Plan) -> Value {
+fn document(plan: &Plan, cost: &Comparison) -> Value {
     let role = |nodes: &Nodes| {
         json!({
             "count": nodes.needed.count,
@@ -150,6 +202,17 @@ fn document(plan: &Plan) -> Value {
                 "bytes_in_per_second": nodes.bytes_in_per_second,
                 "bytes_out_per_second": nodes.bytes_out_per_second,
             },
+        })
+    };
+    let bill = |cost: &MonthlyCost| {
+        let cents = |amount: f64| (amount * 100.0).round() / 100.0;
+        json!({
+            "total": cents(cost.total()),
+            "cross_zone": cents(cost.cross_zone),
+            "requests": cents(cost.requests),
+            "object_storage": cents(cost.object_storage),
+            "disks": cents(cost.disks),
+            "cores": cents(cost.cores),
         })
     };
     let mut bookies = role(&plan.bookies);
@@ -162,5 +225,6 @@ fn document(plan: &Plan) -> Value {
         "live_bytes": plan.live_bytes,
         "object_bytes": plan.object_bytes,
         "cross_zone_bytes_per_second": plan.cross_zone_bytes_per_second,
+        "monthly_cost": {"ordinary": bill(&cost.ordinary), "diskless": bill(&cost.diskless)},
     })
 }

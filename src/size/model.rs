@@ -85,7 +85,7 @@ pub(super) fn plan(workload: &Workload, machines: &Machines) -> Result<Plan, Uns
     // A message that is larger than a batch is a batch of its own.
     let batches = rate / (workload.batch_bytes / workload.message_bytes).max(1) as f64;
     let work = TrafficPerSecond::new(rate, batches, bytes, fan_out);
-    let network = machines.network_gbits * 1e9 / 8.0 * PLANNED; // in each direction
+    let network = network(machines);
     // A broker reads each offloaded byte from a bookie, uploads it, and reads it back to verify it.
     let offloaded = if workload.time_on_bookies.is_some() { bytes } else { 0.0 };
 
@@ -212,7 +212,7 @@ fn remedy(limited_by: &str) -> &'static str {
 }
 
 /// The fewest nodes whose cores suffice, or more than [`NODES_MAX`]. It takes a search, because CPU is not proportional to work.
-fn nodes_for_cpu(prices: &CpuPrices, work: TrafficPerSecond, cores: u32) -> u64 {
+pub(super) fn nodes_for_cpu(prices: &CpuPrices, work: TrafficPerSecond, cores: u32) -> u64 {
     let (mut too_few, mut enough) = (0, NODES_MAX + 1);
     while enough - too_few > 1 {
         let count = u64::midpoint(too_few, enough);
@@ -232,8 +232,13 @@ fn largest(needs: &[(&'static str, u64)]) -> Count {
     Count { count, limited_by }
 }
 
+/// The bytes a second that are planned for a node, in each direction.
+pub(super) fn network(machines: &Machines) -> f64 {
+    machines.network_gbits * 1e9 / 8.0 * PLANNED
+}
+
 /// The number of parts that hold the total. It saturates.
-fn parts(total: f64, part: f64) -> u64 {
+pub(super) fn parts(total: f64, part: f64) -> u64 {
     (total / part).ceil() as u64
 }
 

@@ -3,7 +3,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::{
-    Machines, Workload,
+    Machines, Prices, Workload,
+    cost::{Comparison, compare},
     model::{Count, Plan, Unsized, plan},
 };
 
@@ -188,5 +189,60 @@ proptest! {
             let is_no_less = before.iter().zip(&after).all(|(before, after)| before <= after);
             prop_assert!(is_no_less, "{:?}, then {:?}", before, after);
         }
+    }
+}
+
+const PRICES: Prices = Prices {
+    cross_zone: 0.02,
+    puts: 0.005,
+    gets: 0.0004,
+    objects: 0.023,
+    disk: 0.08,
+    core: 0.05,
+    segments: None,
+};
+
+fn costs(workload: Workload, prices: Prices) -> Comparison {
+    compare(&workload, &MACHINES, &planned(workload, MACHINES), &prices).expect("it can be sized")
+}
+
+#[test]
+fn only_references_of_diskless_topics_cross_zones_and_requests_take_their_place() {
+    let Comparison { ordinary, diskless } = costs(TEN_MILLION, PRICES);
+    assert_eq!((ordinary.cross_zone as u64, ordinary.requests as u64), (1_670_837, 0));
+    assert_eq!((diskless.cross_zone / ordinary.cross_zone * 65_536.0).round() as u64, 150);
+    assert!(diskless.requests > 0.0 && diskless.disks < ordinary.disks / 100.0);
+}
+
+#[test]
+fn a_busy_broker_uploads_four_staging_objects_a_second() {
+    // At this price the cost is the number of PUTs a second.
+    let prices = Prices { puts: 1_000.0 / (730.0 * 3_600.0), gets: 0.0, ..PRICES };
+    let puts = |rate| costs(Workload { rate, batch_bytes: 1, ..TEN_MILLION }, prices);
+    assert_eq!(puts(1_000).diskless.requests.round() as u64, 3 * 4);
+    assert_eq!(puts(1).diskless.requests.round() as u64, 1);
+}
+
+#[test]
+fn batches_that_stay_in_their_entries_cost_the_same_with_diskless() {
+    let tiny = Workload { rate: 1_000, message_bytes: 255, batch_bytes: 1, ..TEN_MILLION };
+    let Comparison { ordinary, diskless } = costs(tiny, PRICES);
+    assert_eq!(ordinary, diskless);
+}
+
+proptest! {
+    #[test]
+    fn a_cost_is_a_positive_number_and_more_segments_never_lower_it(
+        rate in 1..10_000_000u64,
+        message_bytes in 1..100_000u64,
+        batch_bytes in 1..1_000_000u64,
+        fan_out in 0..10u32,
+        segments in 1..100_000u64,
+    ) {
+        let workload = Workload { rate, message_bytes, batch_bytes, fan_out, ..TEN_MILLION };
+        let [few, many] = [segments, 2 * segments]
+            .map(|count| costs(workload, Prices { segments: Some(count), ..PRICES }).diskless);
+        prop_assert!(few.requests >= 0.0 && few.total() > 0.0 && many.total().is_finite());
+        prop_assert!(many.total() >= few.total() * 0.999);
     }
 }

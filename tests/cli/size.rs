@@ -68,7 +68,9 @@ fn every_flag_of_size_reaches_its_json() {
     for role in ["brokers", "bookies"] {
         assert!(plan[role]["each"]["busy_cores"].take().as_f64() > Some(0.0));
     }
+    assert!(plan["monthly_cost"].take().is_object());
     let expected = json!({
+        "monthly_cost": null,
         "brokers": {"count": 7, "limited_by": "network", "each": {
             "busy_cores": null,
             "bytes_in_per_second": 428_571_429,
@@ -106,6 +108,9 @@ fn a_workload_that_makes_no_sense_is_a_usage_error_with_its_cause() {
         ("--rate 200k --disk-bandwidth 600", "--disk-bandwidth (a bare number means bytes"),
         ("--rate 1 --size 6MiB", "--size must be at most 5242880 bytes"),
         ("--rate 1 --batch-bytes 1GB", "--batch-bytes must be at most"),
+        ("--rate 1 --price-puts NaN", "such as 0.02"),
+        ("--rate 1 --price-disk=-1", "such as 0.02"),
+        ("--rate 1 --segments 0", "--segments"),
         ("--rate 1 --retention 7", "needs one of the units"),
         ("--rate 1 --retention 1h --time-on-bookies 2h", "longer than --retention"),
         ("--rate 18446744073709551615 --fan-out 4294967295", "more than 1000000 brokers"),
@@ -139,5 +144,29 @@ fn size_notes_sorting_and_a_single_copy() {
             [is_noted; 2],
             "{notes}"
         );
+    }
+}
+
+#[test]
+fn each_price_decides_its_own_part_of_the_monthly_cost() {
+    let parts = [
+        ("cross-zone", "cross_zone"),
+        ("puts", "requests"),
+        ("gets", "requests"),
+        ("objects", "object_storage"),
+        ("disk", "disks"),
+        ("core", "cores"),
+    ];
+    for (paid, part) in parts {
+        let prices = parts.map(|(flag, _)| format!("--price-{flag} {}", u8::from(flag == paid)));
+        let flags = format!("--rate 1M --time-on-bookies 1h -o json {}", prices.join(" "));
+        let plan: Value = serde_json::from_slice(&size(&flags).stdout).expect("JSON");
+        for kind in ["ordinary", "diskless"] {
+            let cost = &plan["monthly_cost"][kind];
+            assert!(
+                cost[part].as_f64() > Some(0.0) && cost[part] == cost["total"],
+                "{paid}: {cost}"
+            );
+        }
     }
 }
