@@ -958,6 +958,78 @@ tests:
         eval_time: 60m
         exp_samples: []
 
+  - name: payloads keep falling back to the bookies
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_fallback_bytes_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+1000x20
+    alert_rule_test:
+      - alertname: GemingaDisklessFallback
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a}
+            exp_annotations:
+              summary: "a: payloads of diskless topics go to the bookies"
+              runbook: docs/operate/alerts.md#gemingadisklessfallback
+
+  - name: payloads fall back for two minutes
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_fallback_bytes_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+1000x2 2000x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaDisklessFallback", alertstate="firing"}[1d])
+        eval_time: 30m
+        exp_samples: []
+
+  - name: staged payloads stay unreadable
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_failed_reads_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+1x10
+    alert_rule_test:
+      - alertname: GemingaStagedPayloadsUnreadable
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, geminga_cluster: a}
+            exp_annotations:
+              summary: "a: payloads of diskless topics cannot be read"
+              runbook: docs/operate/alerts.md#gemingastagedpayloadsunreadable
+
+  - name: one read of staged payloads fails
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_failed_reads_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0 1x20
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaStagedPayloadsUnreadable", alertstate="firing"}[1d])
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a pin is two hours old
+    interval: 1m
+    input_series:
+      - series: geminga_broker_staging_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+60x120
+    alert_rule_test:
+      - alertname: GemingaStagingObjectsHeld
+        eval_time: 120m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a}
+            exp_annotations:
+              summary: "a: a segment keeps staging objects from being deleted"
+              runbook: docs/operate/alerts.md#gemingastagingobjectsheld
+
+  - name: pins end after half an hour
+    interval: 1m
+    input_series:
+      - series: geminga_broker_staging_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+60x30 0+60x30
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaStagingObjectsHeld", alertstate="firing"}[1d])
+        eval_time: 60m
+        exp_samples: []
+
   - name: etcd is 85 % full
     interval: 1m
     input_series:

@@ -438,6 +438,33 @@ groups:
             {{ $labels.geminga_cluster }}: uploads to object storage keep failing
           runbook: docs/operate/alerts.md#gemingauploadsfailing
 
+      - alert: GemingaDisklessFallback
+        expr: sum by (geminga_cluster) (increase(geminga_diskless_fallback_bytes_total{geminga_cluster=~".*"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: payloads of diskless topics go to the bookies
+          runbook: docs/operate/alerts.md#gemingadisklessfallback
+
+      - alert: GemingaStagedPayloadsUnreadable
+        expr: sum by (geminga_cluster) (increase(geminga_diskless_failed_reads_total{geminga_cluster=~".*"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: payloads of diskless topics cannot be read
+          runbook: docs/operate/alerts.md#gemingastagedpayloadsunreadable
+
+      - alert: GemingaStagingObjectsHeld
+        expr: max by (geminga_cluster) (geminga_broker_staging_pin_age_seconds{geminga_cluster=~".*"}) > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: a segment keeps staging objects from being deleted
+          runbook: docs/operate/alerts.md#gemingastagingobjectsheld
+
   - name: geminga-metadata
     rules:
       # A quota of 0 is none.
