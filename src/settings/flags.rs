@@ -16,7 +16,7 @@ pub(crate) struct Flags {
 }
 
 const HEADING: &str = "Settings (also in the file and the environment; see: geminga config show)";
-const STANDALONE_HEADING: &str = "Listeners, TLS, access control, Kafka, Pulsar, AMQP, RocketMQ and traces (also in the environment, as GEMINGA_AUTH_MODE)";
+const STANDALONE_HEADING: &str = "Listeners, TLS, access control, Kafka, Pulsar, AMQP, RocketMQ, diskless topics and traces (also in the environment, as GEMINGA_AUTH_MODE)";
 
 impl Flags {
     fn augment(role: Reader, command: Command) -> Command {
