@@ -78,7 +78,7 @@ mod tests {
             bytes: records * 100,
             first_publish_ms: first,
             last_publish_ms: last,
-            time_bound_ms: 0,
+            ..Counts::default()
         }
     }
 

@@ -21,7 +21,7 @@ use crate::{
 
 /// The identity in the first entry of any ledger; none if that is not a header entry.
 pub(crate) fn read(first: &Payload) -> Option<Birth> {
-    let header = entry_header::decode(first).ok().map(|(header, _)| header);
+    let header = entry_header::header_of(first).ok();
     match header.and_then(|header| header.control).and_then(|control| control.kind) {
         Some(Kind::Birth(birth)) => Some(birth),
         Some(_) => None,

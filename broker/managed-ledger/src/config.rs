@@ -23,6 +23,11 @@ pub struct ManagedLedgerConfig {
     pub roll_age_min: Duration,
     /// A non-empty data ledger is also closed at this age. A small ledger is closed later if the log reaches far back in time.
     pub roll_age: Duration,
+    /// A ledger with references to staging objects is closed when the clock reaches the next multiple of this time, so that it can be
+    /// offloaded (DL7).
+    pub staged_ledger_age: Duration,
+    /// The longest time for which such a ledger stays on bookies after its offload.
+    pub staged_delete_lag: Duration,
     /// A cursor-log ledger is followed by the next at this size, bytes.
     pub cursor_roll_bytes: u64,
     /// A full snapshot follows when the deltas since the last one exceed this, and twice the last one's size (C5).
@@ -122,6 +127,8 @@ impl Default for ManagedLedgerConfig {
             roll_bytes: 256 << 20,
             roll_age_min: Duration::ZERO,
             roll_age: Duration::from_secs(4 * 3600),
+            staged_ledger_age: Duration::from_secs(300),
+            staged_delete_lag: Duration::from_secs(60),
             cursor_roll_bytes: 8 << 20,
             snapshot_after_bytes: 1 << 20,
             dedup_snapshot_bytes: 4 << 20,

@@ -49,7 +49,7 @@ impl From<StoreError> for LoadError {
 impl From<ReadError> for LoadError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Damaged(_) => Self::damaged(error),
+            ReadError::Damaged(_) | ReadError::PayloadDamaged(_) => Self::damaged(error),
             ReadError::Newer(newer) => Self::Newer(newer),
             other => Self::unavailable(other),
         }
@@ -241,6 +241,9 @@ pub enum ReadError {
     /// No bookie has a good copy (RD4).
     #[error("damaged: {0}")]
     Damaged(String),
+    /// An entry is intact, but the staging object with its payload is missing or damaged. No reader skips it as a lost entry.
+    #[error("damaged: {0}")]
+    PayloadDamaged(String),
     /// A later version wrote the data. Only a broker of that version can read it.
     #[error(transparent)]
     Newer(#[from] Newer),

@@ -27,6 +27,7 @@ use crate::{
     offload::{SweepError, inventory, janitor},
     resources::{ManagedLedgersParts, Resources},
     segment::ManagedLedger,
+    staging::SharedStaging,
     types::{Claim, Origin},
 };
 
@@ -233,6 +234,17 @@ impl ManagedLedgers {
     #[must_use]
     pub fn cold_storage(&self) -> Option<&ColdStorage> {
         self.0.cold_storage()
+    }
+
+    /// Installs the staging objects of diskless topics. Without them no reference is written or resolved. Only the first call counts.
+    pub fn set_staging(&self, staging: SharedStaging) {
+        self.0.staging.get_or_init(|| staging);
+    }
+
+    /// The staging objects of diskless topics.
+    #[must_use]
+    pub fn staging(&self) -> Option<&SharedStaging> {
+        self.0.staging()
     }
 
     /// Checks that this broker's cold storage is the cluster's (X6). Cancel-safe.

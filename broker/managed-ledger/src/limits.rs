@@ -144,7 +144,7 @@ mod tests {
                 bytes,
                 first_publish_ms: at,
                 last_publish_ms: at + 9,
-                time_bound_ms: 0,
+                ..Counts::default()
             };
             at += 10;
             if open && n + 1 == ledgers.len() {

@@ -6,6 +6,7 @@
 mod chapters;
 mod offload;
 mod role;
+mod staged;
 mod stored;
 mod view;
 
@@ -22,6 +23,7 @@ pub use chapters::Chapter;
 pub(crate) use chapters::{decode_rows, encode_rows};
 pub use offload::{Object, Offload, Stage};
 pub use role::{TERM_OFFSETS, cut_at, cut_offsets, cuts, lacks_term};
+pub use staged::Staged;
 pub use view::Tombstones;
 
 use crate::newer::Newer;
@@ -66,8 +68,9 @@ pub struct Counts {
     pub entries: u64,
     /// The number of messages, which is the number of offsets that it spans.
     pub records: u64,
-    /// Payload bytes.
+    /// Payload bytes. A reference counts as its payload.
     pub bytes: u64,
+    pub staged: Staged,
     pub first_publish_ms: u64,
     pub last_publish_ms: u64,
     /// Every record has a timestamp below this; 0: not known yet (`time_index.rs`).

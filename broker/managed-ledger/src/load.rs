@@ -5,12 +5,14 @@ mod overrun;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use geminga_proto::{
     due_index::DueIndex,
     ids::{EntryId, LedgerId, Offset, SegmentId},
     storage::v1::entry_header::control::Kind,
     txn::{TxnId, TxnOutcome},
+    v1::PayloadFormat,
 };
 use tokio::time::Instant;
 
@@ -21,6 +23,7 @@ use crate::{
     dedup::{ProducerId, Window},
     due_blocks,
     dues::{self, Dues},
+    entry_header::Body,
     error::LoadError,
     list::{List, Listed, cuts},
     newer,
@@ -29,7 +32,7 @@ use crate::{
     segment::{self, Loaded, ManagedLedger},
     takeover::take_over,
     transactions::Transactions,
-    types::{Claim, Origin},
+    types::{Claim, Origin, StoredBatch},
 };
 
 /// Takes the segment over and loads it. Nothing is served before this is done.
@@ -177,14 +180,26 @@ pub(crate) async fn replay(
         }
         let seen = if listed.id == LedgerId(state.dedup.ledger) { state.dedup.entries } else { 0 };
         let mut next = from.max(listed.base_offset);
-        view.replay(listed, next, EntryId(seen), |batch| {
+        view.replay(listed, next, EntryId(seen), |header, body| {
+            let payload_bytes = body.payload_bytes();
+            let (payload, is_left_out) = match body {
+                Body::Payload(payload) => (payload, false),
+                Body::Reference(_) => (Bytes::new(), true),
+            };
+            let batch = StoredBatch { base_offset: Offset(header.base_offset), header, payload };
             if batch.base_offset > next {
                 dues.note(dues::lost(next, batch.base_offset));
             }
             next = next.max(batch.end());
-            bytes += batch.payload.len() as u64;
-            dues::of(&batch.header, batch.payload.len()).into_iter().for_each(|due| dues.note(due));
-            due_blocks::note(&dues.index, &batch, now_ms);
+            bytes += payload_bytes as u64;
+            dues::of(&batch.header, payload_bytes).into_iter().for_each(|due| dues.note(due));
+            // Only its payload shows whether a batch is a chunk, which must stay out of the index.
+            let may_be_chunk = is_left_out
+                && batch.header.count == 1
+                && batch.header.format() == PayloadFormat::Pulsar;
+            if !may_be_chunk {
+                due_blocks::note(&dues.index, &batch, now_ms);
+            }
             let control = batch.header.control.as_ref().and_then(|control| control.kind.as_ref());
             if let Some(Kind::Grant(grant)) = control {
                 window.replay_grant(grant, batch.header.publish_time_ms);

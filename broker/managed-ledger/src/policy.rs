@@ -7,7 +7,8 @@ use geminga_proto::ids::Offset;
 use crate::policy_keys::PolicyKeys;
 
 /// Offload and retention of a segment. Until a policy is set, nothing is trimmed, offloaded or deleted, nothing expires and no
-/// quota applies: dropping a message is always an explicit decision.
+/// quota applies: dropping a message is always an explicit decision. Only ledgers with references to staging objects are offloaded
+/// without one (DL7).
 ///
 /// Messages that every subscription has settled are *settled*. Without retention, a ledger is deleted once all of it is settled and
 /// there is at least one subscription; without a subscription it is kept. With retention, a settled ledger is kept while it is

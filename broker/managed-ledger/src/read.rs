@@ -13,6 +13,7 @@ mod place;
 mod plain;
 mod replay;
 mod runs;
+mod staged;
 mod time;
 mod timestamps;
 
@@ -35,6 +36,7 @@ use parking_lot::Mutex;
 pub(crate) use compacted::Wanted;
 pub(crate) use place::Place;
 pub use plain::{LogRead, PlainRun};
+pub(crate) use staged::{ordinary_entry, resolve};
 
 use self::{
     index::{Around, LedgerIndex},
@@ -47,7 +49,7 @@ use crate::{
     dues::{self, Due},
     entry_header::HeaderError,
     error::ReadError,
-    list::{List, Stage, cut_at, cuts},
+    list::{List, Stage, Staged, cut_at, cuts},
     moment::Moment,
     resources::Resources,
     types::{CompactedRead, StoredBatch},
@@ -62,6 +64,8 @@ struct OpenLedger {
     writer: LedgerWriter,
     /// The last entry that the owner confirmed (RD2).
     last: Option<EntryId>,
+    /// The references up to that entry.
+    staged: Staged,
 }
 
 /// A segment as readers see it.
@@ -122,7 +126,8 @@ impl View {
             if let Some(old) = open.take_if(|old| Some(old.writer.id()) != id) {
                 self.locate_written(list, &old.writer);
             }
-            *open = open.take().or(writer.map(|writer| OpenLedger { writer, last: None }));
+            let staged = Staged::default();
+            *open = open.take().or(writer.map(|writer| OpenLedger { writer, last: None, staged }));
         }
         // Metadata of ledgers that left the bookies is forgotten: their objects are read from now on (X3).
         let stages: BTreeMap<LedgerId, Option<Stage>> =
@@ -189,13 +194,18 @@ impl View {
 
     /// The open data ledger's size, bytes.
     pub(crate) fn open_bytes(&self) -> u64 {
-        self.open.lock().as_ref().map_or(0, |open| open.writer.length())
+        self.open.lock().as_ref().map_or(0, |open| open.staged.with_payloads(open.writer.length()))
+    }
+
+    /// The part of [`Self::open_bytes`] that is in staging objects.
+    pub(crate) fn open_staged_bytes(&self) -> u64 {
+        self.open.lock().as_ref().map_or(0, |open| open.staged.bytes)
     }
 
     /// Records that the owner confirmed the open ledger up to this entry, so that readers may read that far.
-    pub(crate) fn confirmed(&self, last: EntryId) {
+    pub(crate) fn confirmed(&self, last: EntryId, staged: Staged) {
         if let Some(open) = &mut *self.open.lock() {
-            open.last = Some(last);
+            (open.last, open.staged) = (Some(last), staged);
         }
     }
 
@@ -205,7 +215,7 @@ impl View {
         from: Offset,
         end: Offset,
     ) -> Result<(Offset, Vec<Due>), ReadError> {
-        let mut batches = match self.read_stored(from, end, SCAN_BYTES).await {
+        let (mut batches, sizes) = match self.read_headers(from, end).await {
             Err(ReadError::Lost { next }) => return Ok((next.min(end), Vec::new())),
             Err(ReadError::Damaged(_)) => {
                 let next = self.behind_lost(from, end).await?;
@@ -213,8 +223,6 @@ impl View {
             }
             batches => batches?,
         };
-        // A stand-in has no payload, but its batch takes space in the log.
-        let sizes: Vec<usize> = batches.iter().map(|batch| batch.payload.len()).collect();
         self.apply_outcomes(&mut batches, |_| false).await?;
         let next = batches.last().map(StoredBatch::end).filter(|next| *next > from);
         let next = next.ok_or_else(|| ReadError::Unavailable("an empty answer".to_owned()))?;
@@ -258,11 +266,11 @@ fn damaged(ledger: LedgerId, why: impl std::fmt::Display) -> ReadError {
     ReadError::Damaged(format!("ledger {ledger}: {why}"))
 }
 
-/// For a header that was taken as plain, and so cannot fail.
 fn undecodable(error: HeaderError) -> ReadError {
     match error {
         HeaderError::Newer(newer) => newer.into(),
         HeaderError::Damaged(why) => ReadError::Damaged(why),
+        HeaderError::Reference => ReadError::Unavailable(error.to_string()),
     }
 }
 

@@ -3,7 +3,7 @@
 pub(crate) mod sweeper;
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicU32, AtomicU64, Ordering},
 };
 
@@ -25,7 +25,9 @@ use crate::{
     list::Listed,
     metrics::ManagedLedgerMetrics,
     moment::{Jump, Moment, Timekeeper},
+    offload::pass::PassQueue,
     owned_names::Owners,
+    staging::SharedStaging,
 };
 
 /// Ledger ids are taken from the store in blocks of this many (docs/internals/protocol.md, "Metadata").
@@ -90,6 +92,7 @@ geminga_runtime::thread_safe! {
         pub(crate) views: AtomicU64,
         /// The memory budget for uploads.
         pub(crate) offload_bytes: ByteBudget,
+        pub(crate) passes: PassQueue,
         /// The rows of index ledgers, by ledger id.
         pub(crate) chapters: Lru<LedgerId, Arc<Vec<Listed>>>,
         pub(crate) time: Timekeeper,
@@ -99,6 +102,8 @@ geminga_runtime::thread_safe! {
         /// Each segment that takes a part of `due_times_bytes` holds a clone.
         pub(crate) due_times_users: Arc<()>,
         pub(crate) due_indexes: Arc<DueIndexBudget>,
+        /// It is built after the segments' factory.
+        pub(crate) staging: OnceLock<SharedStaging>,
         /// One compaction at a time.
         compaction: Arc<Semaphore>,
         /// Published and read so far, bytes; it wraps.
@@ -136,12 +141,14 @@ impl Resources {
             throttle: Throttle::new(config.catch_up_bytes_per_second_min),
             views: AtomicU64::new(0),
             offload_bytes: ByteBudget::new(offload_bytes),
+            passes: PassQueue::default(),
             chapters: Lru::new(CHAPTERS_BYTES),
             time: Timekeeper::new(clock, config.clock_proven),
             stored_jump: Mutex::default(),
             sweeper: Sweeper::default(),
             due_times_users: Arc::default(),
             due_indexes: DueIndexBudget::new(config.due_times_bytes / 2),
+            staging: OnceLock::new(),
             compaction: Arc::new(Semaphore::new(1)),
             traffic: AtomicU64::new(0),
             client,
@@ -162,6 +169,11 @@ impl Resources {
     /// The storage for old ledgers.
     pub(crate) fn cold_storage(&self) -> Option<&ColdStorage> {
         self.cold.as_ref().map(|reader| reader.storage())
+    }
+
+    /// The staging objects of diskless topics.
+    pub(crate) fn staging(&self) -> Option<&SharedStaging> {
+        self.staging.get()
     }
 
     /// Counts bytes that were published or read.

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::{
     entry_header::{self, HeaderError},
     error::LoadError,
-    list::{Counts, HandleKey, List, Listed, ListedState, Log},
+    list::{Counts, HandleKey, List, Listed, ListedState, Log, Staged},
     resources::Resources,
     types::Claim,
 };
@@ -218,6 +218,8 @@ impl Takeover<'_> {
             };
             counts.records = end.base_offset + u64::from(end.count) - one.base_offset.0;
             counts.last_publish_ms = end.publish_time_ms;
+            counts.staged = Staged::of(&end);
+            counts.bytes = counts.staged.with_payloads(length);
             break;
         }
         counts.records += unreadable;
@@ -262,10 +264,11 @@ impl Takeover<'_> {
             Err(error) => return Err(LoadError::damaged(error)),
         };
         let entry = entries.first().ok_or_else(|| LoadError::unavailable("an empty answer"))?;
-        match entry_header::decode(&entry.payload) {
-            Ok((header, _)) => Ok(Some(header)),
+        match entry_header::header_of(&entry.payload) {
+            Ok(header) => Ok(Some(header)),
             Err(HeaderError::Newer(newer)) => Err(newer.into()),
             Err(HeaderError::Damaged(why)) => skip(why),
+            Err(error @ HeaderError::Reference) => Err(LoadError::unavailable(error)),
         }
     }
 

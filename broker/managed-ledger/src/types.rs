@@ -351,6 +351,8 @@ pub struct Stats {
     pub next_offset: Offset,
     pub ledgers: usize,
     pub stored_bytes: u64,
+    /// The part of `stored_bytes` that is only in staging objects.
+    pub staged_bytes: u64,
 }
 
 /// The storage tiers of a segment's closed ledgers.

@@ -19,7 +19,13 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cache::Tail, entry_header, error::ReadError, factory::ManagedLedgers, resources::Resources,
+    cache::Tail,
+    entry_header::{self, Body},
+    error::ReadError,
+    factory::ManagedLedgers,
+    read::resolve,
+    resources::Resources,
+    staging::Purpose,
     types::StoredBatch,
 };
 
@@ -153,14 +159,25 @@ async fn read_batches(
     let reader = resources.client.reader(metadata.id);
     let mut range = EntryRange { first: EntryId(run.first_entry), last: EntryId(run.last_entry) };
     let (mut batches, mut next) = (Vec::new(), run.from);
+    let (mut references, mut places) = (Vec::new(), Vec::new());
     while next < run.until && range.first <= range.last {
         for entry in reader.read_near(metadata, range, READ_BYTES_MAX).await.map_err(unavailable)? {
             range.first = entry.id.next();
             // Copied, because the cache would keep the whole receive buffer alive.
             let copy = Bytes::copy_from_slice(&entry.payload.to_bytes());
-            let (header, payload) = entry_header::decode(&copy.into()).map_err(unavailable)?;
+            let (mut header, body) =
+                entry_header::decode_stored(&copy.into()).map_err(unavailable)?;
             if header.count > 0 && header.base_offset == next && next < run.until {
                 next += u64::from(header.count);
+                header.staged = None;
+                let payload = match body {
+                    Body::Payload(payload) => payload,
+                    Body::Reference(reference) => {
+                        references.push(reference);
+                        places.push(batches.len());
+                        Bytes::new()
+                    }
+                };
                 batches.push(StoredBatch {
                     base_offset: Offset(header.base_offset),
                     header,
@@ -169,12 +186,18 @@ async fn read_batches(
             }
         }
     }
-    match next == run.until {
-        true => Ok(batches),
-        false => {
-            Err(unavailable(format!("offset {next} is not in the entries that the owner named")))
-        }
+    if next != run.until {
+        return Err(unavailable(format!(
+            "offset {next} is not in the entries that the owner named"
+        )));
     }
+    let payloads = resolve(resources, &references, Purpose::Consumer).await.map_err(unavailable)?;
+    let mut payloads = payloads.into_iter();
+    for place in places {
+        batches[place].payload =
+            payloads.next().ok_or_else(|| unavailable("a payload is missing"))?;
+    }
+    Ok(batches)
 }
 
 fn unavailable(why: impl std::fmt::Display) -> ReadError {

@@ -125,7 +125,9 @@ pub fn of_read(error: &ReadError) -> Refusal {
         ReadError::Trimmed { .. } | ReadError::Lost { .. } | ReadError::Unavailable(_) => {
             loading(error)
         }
-        ReadError::Damaged(_) => Refusal::new(Reason::ReadDamaged, error.to_string()),
+        ReadError::Damaged(_) | ReadError::PayloadDamaged(_) => {
+            Refusal::new(Reason::ReadDamaged, error.to_string())
+        }
         ReadError::Newer(_) => Refusal::new(Reason::NewerVersion, error.to_string()),
         ReadError::Fenced => Refusal::new(Reason::SegmentFenced, error.to_string()),
     }

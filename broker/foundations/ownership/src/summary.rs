@@ -24,6 +24,7 @@ impl Segment {
                 u64::MAX,
             ),
             stored_bytes: stats.stored_bytes,
+            staged_bytes: stats.staged_bytes,
             ledgers: u32::try_from(stats.ledgers).unwrap_or(u32::MAX),
             compacted_to: compaction.compacted_to.0,
             compacted_messages: compaction.messages,

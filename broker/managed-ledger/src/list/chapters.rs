@@ -17,7 +17,7 @@ use geminga_proto::{
 };
 use prost::Message;
 
-use super::{Counts, List, ListError, Listed, ListedState, Stage, stored};
+use super::{Counts, List, ListError, Listed, ListedState, Stage, Staged, stored};
 use crate::newer::Newer;
 
 const FORMAT: u32 = 1;
@@ -99,13 +99,13 @@ impl Listed {
         }
     }
 
-    /// Payload bytes on bookies.
+    /// Payload bytes on bookies, without those in staging objects.
     #[must_use]
     pub fn bookie_bytes(&self) -> u64 {
         match self.chapter {
             Some(chapter) => chapter.bookie_bytes,
             None if self.stage() == Some(Stage::LedgerDeleted) => 0,
-            None => self.counts.bytes,
+            None => self.counts.ledger_length(),
         }
     }
 
@@ -128,6 +128,7 @@ impl Listed {
                 entries: 0,
                 first_publish_ms: 0,
                 time_bound_ms: 0,
+                staged: Staged::default(),
                 ..rows.first().map_or(Counts::default(), Self::oldest)
             },
         };
@@ -142,6 +143,10 @@ impl Listed {
             entries: sum(|row| row.counts.entries),
             records: sum(|row| row.counts.records),
             bytes: sum(|row| row.counts.bytes),
+            staged: Staged {
+                bytes: sum(Self::staged_bytes),
+                references: sum(|row| row.staged().references),
+            },
             first_publish_ms: published.filter(|at| *at > 0).min().unwrap_or(0),
             last_publish_ms: rows.iter().map(|row| row.counts.last_publish_ms).max().unwrap_or(0),
         };

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::{
     Chapter, Counts, HandleKey, INLINE_SNAPSHOT_BYTES_MAX, LIST_BYTES_MAX, List, ListError, Listed,
-    ListedState, Offload, Tombstones,
+    ListedState, Offload, Staged, Tombstones,
 };
 use crate::newer::Newer;
 
@@ -179,6 +179,8 @@ pub(super) fn to_wire(ledger: &Listed) -> wire::LedgerEntry {
         entries: ledger.counts.entries,
         records: ledger.counts.records,
         bytes: ledger.counts.bytes,
+        staged_bytes: ledger.counts.staged.bytes,
+        staged_references: ledger.counts.staged.references,
         first_publish_ms: ledger.counts.first_publish_ms,
         last_publish_ms: ledger.counts.last_publish_ms,
         time_bound_ms: ledger.counts.time_bound_ms,
@@ -208,6 +210,7 @@ pub(super) fn from_wire(entry: wire::LedgerEntry) -> Result<Listed, ListError> {
         entries: entry.entries,
         records: entry.records,
         bytes: entry.bytes,
+        staged: Staged { bytes: entry.staged_bytes, references: entry.staged_references },
         first_publish_ms: entry.first_publish_ms,
         last_publish_ms: entry.last_publish_ms,
         time_bound_ms: entry.time_bound_ms,

@@ -147,6 +147,7 @@ fn a_full_list_takes_no_ledger_and_its_ledgers_can_still_be_closed() {
         first_publish_ms: u64::MAX,
         last_publish_ms: u64::MAX,
         time_bound_ms: u64::MAX,
+        ..Counts::default()
     };
     let mut ids = (0..u64::MAX).rev().map(LedgerId);
     let mut open = |list: &mut List, log| ids.next().map(|id| (id, list.open(log, id)));

@@ -15,6 +15,7 @@ use crate::{
     cache::{DECODED_BYTES, ReadAhead, Reservation, RunSlice},
     cold::format::Row,
     list::Listed,
+    staging::Purpose,
 };
 
 /// The entries that are decoded for one unit of the task's budget in the scheduler.
@@ -125,9 +126,8 @@ impl View {
             if stored == 0 && !entries.is_empty() {
                 break;
             }
-            let Ok(more) = self.entry_run(place, range, stored.max(1) as usize).await else {
-                break;
-            };
+            let read = self.payload_run(place, range, stored.max(1) as usize, Purpose::Consumer);
+            let Ok(more) = read.await else { break };
             range.first = more.last_id()?.next();
             let used = more.payload_bytes() as u64 + more.len() as u64 * DECODED_BYTES;
             left = left.saturating_sub(used);

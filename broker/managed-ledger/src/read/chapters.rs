@@ -31,8 +31,8 @@ impl View {
         for entry in self.read_range(&place, EntryRange { first: EntryId(0), last }).await? {
             let (_, payload) =
                 entry_header::decode(&entry.payload).map_err(|error| match error {
-                    HeaderError::Newer(newer) => newer.into(),
                     HeaderError::Damaged(why) => damaged(chapter.id, why),
+                    other => super::undecodable(other),
                 })?;
             // The first entry identifies the ledger's owner, and has no payload.
             if !payload.is_empty() {

@@ -13,6 +13,7 @@ use crate::{
     entry_header::{self, HeaderError},
     error::{CompactedReadError, ReadError},
     list::{Counts, List, Listed},
+    staging::Purpose,
     types::{CompactedRead, StoredBatch},
 };
 
@@ -238,14 +239,15 @@ impl View {
     ) -> Result<Option<(Vec<StoredBatch>, EntryId)>, ReadError> {
         let place = self.place_of(listed).await?;
         let Some(last) = place.last().filter(|last| first <= *last) else { return Ok(None) };
-        let entries = self.entries(&place, EntryRange { first, last }, bytes).await?;
+        let range = EntryRange { first, last };
+        let entries = self.payload_run(&place, range, bytes, Purpose::Consumer).await?.into_vec();
         let (mut batches, mut next) = (Vec::new(), first);
         for entry in entries {
             next = entry.id.next();
             let (header, payload) =
                 entry_header::decode(&entry.payload).map_err(|error| match error {
-                    HeaderError::Newer(newer) => newer.into(),
                     HeaderError::Damaged(why) => damaged(listed.id, why),
+                    other => super::undecodable(other),
                 })?;
             self.index(listed.id, entry.id, &header);
             batches.extend(batch(header, payload));

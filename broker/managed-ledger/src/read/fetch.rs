@@ -1,7 +1,7 @@
 //! Fetches batches from bookies or objects. A fetch begins at the entry that holds its first offset, asks for no more entries than
 //! it needs, and returns all that it got.
 
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 use geminga_ledger::{Entries, bookie_rpc::EntryRange, entry::Entry};
@@ -14,9 +14,10 @@ use geminga_runtime::boxed;
 use super::{Place, SCAN_BYTES, View, batch, damaged, index::Around, undecodable};
 use crate::{
     cache::{RunBatch, scaled},
-    entry_header::{self, HeaderError, PlainHeader},
+    entry_header::{self, Body, HeaderError, PlainHeader},
     error::ReadError,
     list::Listed,
+    staging::Purpose,
     types::StoredBatch,
 };
 
@@ -49,6 +50,8 @@ pub(super) struct Fetched {
     unreadable: Option<Bytes>,
     /// A compacted view has gaps, and no placeholders.
     is_compacted: bool,
+    /// Set if only headers are needed. References are then not resolved, and these are the sizes of their payloads.
+    left_out: Option<BTreeMap<Offset, usize>>,
 }
 
 impl View {
@@ -60,11 +63,39 @@ impl View {
         end: Offset,
         bytes: usize,
     ) -> Result<Vec<StoredBatch>, ReadError> {
+        self.read_into(from, end, bytes, &mut Fetched::new(from, false)).await
+    }
+
+    /// As [`Self::read_stored`], with the size of each payload. It needs no staging object, so a batch may lack its payload.
+    pub(super) async fn read_headers(
+        &self,
+        from: Offset,
+        end: Offset,
+    ) -> Result<(Vec<StoredBatch>, Vec<usize>), ReadError> {
+        let mut fetched = Fetched { left_out: Some(BTreeMap::new()), ..Fetched::new(from, false) };
+        let batches = self.read_into(from, end, SCAN_BYTES, &mut fetched).await?;
+        let left_out = fetched.left_out.unwrap_or_default();
+        let size = |batch: &StoredBatch| {
+            left_out.get(&batch.base_offset).copied().unwrap_or(batch.payload.len())
+        };
+        let sizes = batches.iter().map(size).collect();
+        Ok((batches, sizes))
+    }
+
+    #[boxed]
+    async fn read_into(
+        &self,
+        from: Offset,
+        end: Offset,
+        bytes: usize,
+        fetched: &mut Fetched,
+    ) -> Result<Vec<StoredBatch>, ReadError> {
         if let Some(gaps) = self.gaps_of_cut(from, end) {
             return Ok(gaps);
         }
         let end = self.before_cut(from, end);
-        let mut batches = self.fetch_batches(None, Plan { from, until: end, bytes, end }).await?;
+        let plan = Plan { from, until: end, bytes, end };
+        let mut batches = self.fetch_into(None, plan, fetched).await?;
         batches.retain(|batch| batch.base_offset < end);
         batches.into_iter().map(|batch| batch.into_stored().map_err(undecodable)).collect()
     }
@@ -76,15 +107,23 @@ impl View {
         compacted: Option<&Listed>,
         plan: Plan,
     ) -> Result<Vec<RunBatch>, ReadError> {
+        self.fetch_into(compacted, plan, &mut Fetched::new(plan.from, compacted.is_some())).await
+    }
+
+    async fn fetch_into(
+        &self,
+        compacted: Option<&Listed>,
+        plan: Plan,
+        fetched: &mut Fetched,
+    ) -> Result<Vec<RunBatch>, ReadError> {
         let from = plan.from;
-        let mut fetched = Fetched::new(from, compacted.is_some());
         let result = match compacted {
-            Some(listed) => self.fetch_from(listed, plan, &mut fetched).await,
-            None => self.fetch_from_log(plan, &mut fetched).await,
+            Some(listed) => self.fetch_from(listed, plan, fetched).await,
+            None => self.fetch_from_log(plan, fetched).await,
         };
         // After an error the batches so far are good, and the next fetch gets the error.
         if !fetched.batches.is_empty() {
-            return Ok(fetched.batches);
+            return Ok(fetched.take());
         }
         let first = self.list().first_offset;
         match result {
@@ -119,6 +158,8 @@ impl View {
         let Some(last) = place.last() else { return Ok(()) };
         let whole = Around::ledger(listed.base_offset..plan.end, last);
         let (mut next, mut found) = self.locate(&place, whole, plan.from).await?;
+        // A reference is resolved together with those after it.
+        found.take_if(|entry| entry_header::has_reference(&entry.payload));
         let average = self.stored_bytes(listed) / whole.entries();
         let mut lost_entries = 0;
         while next <= last {
@@ -134,7 +175,12 @@ impl View {
                     let count = count.min(by_ledger.max(by_fetch));
                     // A long row of control entries is passed in growing steps.
                     let count = count.max(1 + fetched.skipped / 4);
-                    self.some_entries(&place, next, count, fetched.bytes_left(&plan), average).await
+                    let bytes = fetched.bytes_left(&plan);
+                    let (range, bytes) = extent(&place, next, count, bytes, average);
+                    match fetched.left_out.is_some() {
+                        true => self.entry_run(&place, range, bytes).await,
+                        false => self.payload_run(&place, range, bytes, Purpose::Consumer).await,
+                    }
                 }
             };
             let entries = match entries {
@@ -155,23 +201,6 @@ impl View {
             }
         }
         fetched.reach(plan.end)
-    }
-
-    /// About `count` entries. Objects are read in whole blocks, of which nothing is dropped.
-    async fn some_entries(
-        &self,
-        place: &Place,
-        first: EntryId,
-        count: u64,
-        bytes_max: u64,
-        average: u64,
-    ) -> Result<Entries, ReadError> {
-        let last = place.last().unwrap_or(first);
-        let (last, bytes) = match place.is_on_bookies() {
-            true => (last.min(EntryId(first.0 + count - 1)), bytes_max),
-            false => (last, bytes_max.min(count * average)),
-        };
-        self.entry_run(place, EntryRange { first, last }, bytes.max(1) as usize).await
     }
 
     /// The bytes of a ledger's entries.
@@ -211,9 +240,8 @@ impl View {
         entry: &Entry,
         stored: Bytes,
     ) -> Result<Option<StoredBatch>, ReadError> {
-        let (header, payload) = match entry_header::decode(&stored.into()) {
+        let (mut header, body) = match entry_header::decode_stored(&stored.into()) {
             Ok(decoded) => decoded,
-            Err(HeaderError::Newer(newer)) => return Err(newer.into()),
             Err(HeaderError::Damaged(why)) if fetched.is_compacted => {
                 return Err(damaged(entry.ledger, why));
             }
@@ -222,6 +250,16 @@ impl View {
                 fetched.unreadable.get_or_insert_with(|| entry.payload.to_bytes());
                 return Ok(None);
             }
+            Err(error) => return Err(undecodable(error)),
+        };
+        header.staged = None;
+        let payload = match (body, &mut fetched.left_out) {
+            (Body::Payload(payload), _) => payload,
+            (Body::Reference(reference), Some(left_out)) => {
+                left_out.insert(Offset(header.base_offset), reference.length as usize);
+                Bytes::new()
+            }
+            (Body::Reference(_), None) => return Err(undecodable(HeaderError::Reference)),
         };
         self.index(entry.ledger, entry.id, &header);
         let found = batch(header, payload);
@@ -233,7 +271,7 @@ impl View {
 impl Fetched {
     pub(super) fn new(next: Offset, is_compacted: bool) -> Self {
         let (batches, lost, unreadable) = (Vec::new(), None, None);
-        Self { batches, bytes: 0, next, skipped: 0, lost, unreadable, is_compacted }
+        Self { batches, bytes: 0, next, skipped: 0, lost, unreadable, is_compacted, left_out: None }
     }
 
     /// Takes the batches so far.
@@ -286,6 +324,22 @@ impl Fetched {
         }
         Ok(())
     }
+}
+
+/// The range and the bytes of a read of about `count` entries. Objects are read in whole blocks, of which nothing is dropped.
+fn extent(
+    place: &Place,
+    first: EntryId,
+    count: u64,
+    bytes_max: u64,
+    average: u64,
+) -> (EntryRange, usize) {
+    let last = place.last().unwrap_or(first);
+    let (last, bytes) = match place.is_on_bookies() {
+        true => (last.min(EntryId(first.0 + count - 1)), bytes_max),
+        false => (last, bytes_max.min(count * average)),
+    };
+    (EntryRange { first, last }, bytes.max(1) as usize)
 }
 
 /// A placeholder for the messages of an unreadable entry, so that offsets stay dense. It marks none of its messages as kept, and

@@ -10,7 +10,7 @@ use geminga_proto::{
 };
 use prost::encoding::{decode_varint, encode_varint};
 
-use super::{Place, View};
+use super::{Place, View, undecodable};
 use crate::{
     cache::scaled,
     entry_header::{self, HeaderError},
@@ -218,10 +218,10 @@ impl View {
             let entry = entries.into_iter().next();
             let entry =
                 entry.ok_or_else(|| ReadError::Unavailable("an empty answer".to_owned()))?;
-            match entry_header::decode(&entry.payload) {
-                Ok((header, _)) => return Ok(Some((entry, header))),
-                Err(HeaderError::Newer(newer)) => return Err(newer.into()),
+            match entry_header::header_of(&entry.payload) {
+                Ok(header) => return Ok(Some((entry, header))),
                 Err(HeaderError::Damaged(_)) => first = first.next(),
+                Err(error) => return Err(undecodable(error)),
             }
         }
         Ok(None)

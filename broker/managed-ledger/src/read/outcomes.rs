@@ -13,7 +13,7 @@ use geminga_proto::{
 };
 use geminga_runtime::boxed;
 
-use super::{SCAN_BYTES, View, index::Around};
+use super::{SCAN_BYTES, View, index::Around, undecodable};
 use crate::{
     entry_header::{self, HeaderError},
     error::ReadError,
@@ -252,13 +252,13 @@ impl View {
         };
         scan.read_bytes = SCAN_BYTES.min(2 * scan.read_bytes);
         for entry in entries {
-            match entry_header::decode(&entry.payload) {
-                Ok((header, _)) => {
+            match entry_header::header_of(&entry.payload) {
+                Ok(header) => {
                     self.index(row.id, entry.id, &header);
                     scan.pass(&header);
                 }
-                Err(HeaderError::Newer(newer)) => return Err(newer.into()),
                 Err(HeaderError::Damaged(why)) => _ = scan.damage.get_or_insert(why),
+                Err(error) => return Err(undecodable(error)),
             }
             scan.entry = entry.id.next();
         }

@@ -30,13 +30,21 @@ pub(crate) struct Place {
     /// On bookies.
     pub(super) metadata: Option<Arc<LedgerMetadata>>,
     /// In cold storage.
-    objects: Option<ObjectLedger>,
+    pub(super) objects: Option<ObjectLedger>,
+    /// The average size of an entry with its payload, in a closed ledger with references.
+    pub(super) staged_entry_bytes: Option<u64>,
 }
 
 impl Place {
     /// A ledger whose metadata is known, on bookies alone.
     pub(super) fn on_bookies(metadata: Arc<LedgerMetadata>, last: Option<EntryId>) -> Self {
-        Self { id: metadata.id, last, metadata: Some(metadata), objects: None }
+        Self {
+            id: metadata.id,
+            last,
+            metadata: Some(metadata),
+            objects: None,
+            staged_entry_bytes: None,
+        }
     }
 
     pub(super) fn is_on_bookies(&self) -> bool {
@@ -59,10 +67,12 @@ impl View {
             let metadata = Arc::new(open.writer.metadata().value);
             return Ok(Place::on_bookies(metadata, open.last));
         }
+        let average = listed.counts.bytes.checked_div(listed.counts.entries);
+        let staged_entry_bytes = average.filter(|_| listed.staged_bytes() > 0);
         let offloaded = listed.offload.clone().filter(|o| o.stage >= Stage::Uploaded);
         let Some(offload) = offloaded else {
             let (metadata, last) = self.closed_metadata(listed.id).await?;
-            return Ok(Place::on_bookies(metadata, last));
+            return Ok(Place { staged_entry_bytes, ..Place::on_bookies(metadata, last) });
         };
         let metadata = match offload.stage {
             // A ledger that cannot be found, or is Deleted since the list was read, is read from its objects (X3).
@@ -74,6 +84,7 @@ impl View {
             last: listed.counts.entries.checked_sub(1).map(EntryId),
             metadata: metadata.map(|(metadata, _)| metadata),
             objects: Some(ObjectLedger { segment: self.segment, ledger: listed.id, offload }),
+            staged_entry_bytes,
         })
     }
 
@@ -102,7 +113,7 @@ impl View {
         let listed = list.data.iter().rfind(|listed| listed.id == writer.id());
         if let Some(listed) = listed.filter(|listed| listed.state == ListedState::Closed) {
             let last = listed.counts.entries.checked_sub(1).map(EntryId);
-            let state = LedgerState::Closed { last, length: listed.counts.bytes };
+            let state = LedgerState::Closed { last, length: listed.counts.ledger_length() };
             self.remember(LedgerMetadata { state, ..writer.metadata().value });
         }
     }
@@ -169,7 +180,7 @@ impl View {
     }
 
     /// Reads at least one entry, from `range.first` on. Tries bookies first, because they are closer, and objects if bookies have
-    /// no good copy.
+    /// no good copy. References stay as they are stored; [`Self::payload_run`] resolves them.
     #[boxed]
     pub(crate) async fn entry_run(
         &self,
@@ -226,7 +237,7 @@ impl View {
         })
     }
 
-    async fn object_entries(
+    pub(super) async fn object_entries(
         &self,
         objects: &ObjectLedger,
         range: EntryRange,
@@ -299,11 +310,12 @@ impl View {
 }
 
 /// The error of a read that failed on both copies: damage only if both are damaged.
-fn worse(first: Option<ReadError>, second: ReadError) -> ReadError {
+pub(super) fn worse(first: Option<ReadError>, second: ReadError) -> ReadError {
     let Some(first) = first else { return second };
     let both = format!("{first}; {second}");
     match (first, second) {
         (ReadError::Damaged(_), ReadError::Damaged(_)) => ReadError::Damaged(both),
+        (ReadError::PayloadDamaged(_), ReadError::Damaged(_)) => ReadError::PayloadDamaged(both),
         _ => ReadError::Unavailable(both),
     }
 }

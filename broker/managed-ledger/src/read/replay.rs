@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use geminga_ledger::{LedgerWriter, bookie_rpc::EntryRange, entry::Entry};
-use geminga_proto::ids::{EntryId, Offset};
+use geminga_proto::{
+    ids::{EntryId, Offset},
+    storage::v1::EntryHeader,
+};
 
-use super::{Place, SCAN_BYTES, View, index::Around};
+use super::{Place, SCAN_BYTES, View, index::Around, undecodable};
 use crate::{
-    entry_header::{self, HeaderError},
+    entry_header::{self, Body, HeaderError},
     error::ReadError,
     list::Listed,
-    types::StoredBatch,
 };
 
 /// The most lost entries of a ledger that a load tolerates. One flipped bit costs a bookie a whole journal group: up to 1 MiB of
@@ -20,13 +22,13 @@ const REPLAY_LOST_MAX: u32 = 32_768;
 impl View {
     /// Every entry of a closed ledger that may hold offsets from `from` on, including control entries, in order, for the replay of
     /// a load (DD2). Lost or unreadable entries do not prevent the load; if their producers resend them, they are stored again.
-    /// The entries before `first` are left out: any number of markers may share the offset `from`.
+    /// The entries before `first` are left out: any number of markers may share the offset `from`. No reference is resolved.
     pub(crate) async fn replay(
         &self,
         listed: &Listed,
         from: Offset,
         first: EntryId,
-        mut each: impl FnMut(StoredBatch),
+        mut each: impl FnMut(EntryHeader, Body),
     ) -> Result<(), ReadError> {
         let place = self.place_of(listed).await?;
         let Some(last) = place.last() else { return Ok(()) };
@@ -52,18 +54,17 @@ impl View {
             };
             for entry in entries {
                 next = entry.id.next();
-                let (header, payload) = match entry_header::decode(&entry.payload) {
+                let (header, body) = match entry_header::decode_stored(&entry.payload) {
                     Ok(decoded) => decoded,
-                    Err(HeaderError::Newer(newer)) => return Err(newer.into()),
                     Err(HeaderError::Damaged(why)) => {
                         skip(entry.id, &why);
                         continue;
                     }
+                    Err(error) => return Err(undecodable(error)),
                 };
-                let base_offset = Offset(header.base_offset);
                 self.index(listed.id, entry.id, &header);
-                if base_offset >= from {
-                    each(StoredBatch { base_offset, header, payload });
+                if header.base_offset >= from.0 {
+                    each(EntryHeader { staged: None, ..header }, body);
                 }
             }
         }

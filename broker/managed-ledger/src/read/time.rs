@@ -1,13 +1,14 @@
 //! Searches in publish order: for the first message published at or after a time, and for the start of the last given number of
 //! bytes.
 
-use geminga_ledger::bookie_rpc::EntryRange;
+use geminga_ledger::{bookie_rpc::EntryRange, entry::Entry};
 use geminga_proto::ids::{EntryId, Offset};
 
 use super::View;
 use crate::{
+    entry_header,
     error::ReadError,
-    list::{Counts, List, Listed},
+    list::{Counts, List, Listed, Staged},
 };
 
 impl View {
@@ -79,7 +80,7 @@ impl View {
         while low < high {
             let middle = EntryId(low.0 + (high.0 - low.0) / 2);
             let read = self.entries(&place, EntryRange { first: middle, last: middle }, 1).await?;
-            match read.first().is_some_and(|entry| entry.acc_length <= length) {
+            match read.first().is_some_and(|entry| bytes_up_to(entry) <= length) {
                 true => low = middle.next(),
                 false => high = middle,
             }
@@ -105,4 +106,10 @@ impl View {
         }
         Ok(found)
     }
+}
+
+/// The ledger's size up to and including this entry, with each reference counted as its payload.
+fn bytes_up_to(entry: &Entry) -> u64 {
+    let staged = entry_header::header_of(&entry.payload).map(|header| Staged::of(&header));
+    staged.unwrap_or_default().with_payloads(entry.acc_length)
 }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     entry_header,
-    list::{Counts, List, Listed, ListedState, Log, TERM_OFFSETS, decode_rows},
+    list::{Counts, List, Listed, ListedState, Log, Staged, TERM_OFFSETS, decode_rows},
     takeover::OFFSETS_OF_UNKNOWN_END,
 };
 
@@ -316,7 +316,7 @@ impl Change<'_> {
         let fragment = copies.complete(self.salvage, tail.quorum, last).await?;
         let closed = LedgerMetadata {
             id: tail.id,
-            state: LedgerState::Closed { last, length: counts.bytes },
+            state: LedgerState::Closed { last, length: counts.ledger_length() },
             quorum: tail.quorum,
             fragments: vec![fragment],
             owner: LedgerOwner { segment: self.segment, epoch: tail.epoch },
@@ -340,10 +340,11 @@ impl Change<'_> {
         base: Offset,
     ) -> Result<(), SalvageError> {
         for (first, last) in copies.lost() {
-            let from = match first.0.checked_sub(1) {
-                Some(before) => self.end_of(copies, EntryId(before)).await?.max(base),
-                None => base,
+            let before = match first.0.checked_sub(1) {
+                Some(before) => self.header_up_to(copies, EntryId(before)).await?,
+                None => EntryHeader::default(),
             };
+            let from = offset_after(&before).max(base);
             let next = self.header(copies, last.next()).await?.unwrap_or_default();
             let lost = u32::try_from(next.base_offset.saturating_sub(from.0)).unwrap_or(u32::MAX);
             let mut header = EntryHeader {
@@ -351,6 +352,7 @@ impl Change<'_> {
                 count: lost,
                 kept_runs: vec![lost],
                 publish_time_ms: next.publish_time_ms,
+                staged: before.staged,
                 ..EntryHeader::default()
             };
             for id in (first.0..=last.0).map(EntryId) {
@@ -444,8 +446,7 @@ impl Change<'_> {
         id: EntryId,
     ) -> Result<Option<EntryHeader>, SalvageError> {
         let entry = copies.entry(self.salvage, id).await?;
-        let header = entry.and_then(|entry| entry_header::decode(&entry.payload).ok());
-        Ok(header.map(|(header, _)| header))
+        Ok(entry.and_then(|entry| entry_header::header_of(&entry.payload).ok()))
     }
 
     /// The offset after an entry. For an unreadable entry it is the offset after the previous one, which may be too low.
@@ -454,12 +455,21 @@ impl Change<'_> {
         copies: &Copies,
         id: EntryId,
     ) -> Result<Offset, SalvageError> {
+        Ok(offset_after(&self.header_up_to(copies, id).await?))
+    }
+
+    /// The last readable header up to this entry; an empty one if there is none.
+    async fn header_up_to(
+        &self,
+        copies: &Copies,
+        id: EntryId,
+    ) -> Result<EntryHeader, SalvageError> {
         for id in (0..=id.0).rev() {
             if let Some(header) = self.header(copies, EntryId(id)).await? {
-                return Ok(Offset(header.base_offset).advance(header.count.into()));
+                return Ok(header);
             }
         }
-        Ok(Offset(0))
+        Ok(EntryHeader::default())
     }
 
     pub(super) async fn count(
@@ -475,13 +485,20 @@ impl Change<'_> {
         if log == Log::Cursor {
             return Ok(counts);
         }
-        let end = self.end_of(copies, last).await?;
+        let end = self.header_up_to(copies, last).await?;
+        let staged = Staged::of(&end);
         let time = |header: Option<EntryHeader>| header.map_or(0, |header| header.publish_time_ms);
         Ok(Counts {
-            records: end.0.saturating_sub(base.0),
+            records: offset_after(&end).0.saturating_sub(base.0),
+            bytes: staged.with_payloads(length),
+            staged,
             first_publish_ms: time(self.header(copies, EntryId(0)).await?),
             last_publish_ms: time(self.header(copies, last).await?),
             ..counts
         })
     }
+}
+
+fn offset_after(header: &EntryHeader) -> Offset {
+    Offset(header.base_offset).advance(header.count.into())
 }

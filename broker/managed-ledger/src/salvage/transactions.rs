@@ -145,8 +145,8 @@ pub(super) async fn unmarked(
             continue;
         }
         let replay = copies.each_entry(salvage, EntryId(seen), EntryId(last), |entry| {
-            let decoded = entry.and_then(|entry| entry_header::decode(&entry.payload).ok());
-            let Some((header, _)) = decoded else { return };
+            let header = entry.and_then(|entry| entry_header::header_of(&entry.payload).ok());
+            let Some(header) = header else { return };
             if let Some(Kind::Marker(marker)) = header.control.and_then(|control| control.kind) {
                 TxnId::from_bytes(&marker.txn).iter().for_each(|txn| _ = open.remove(txn));
             } else if header.base_offset >= from.0 {

@@ -87,7 +87,8 @@ impl SegmentTask {
                 while let Some(outcome) = self.publishing.lane.appended() {
                     self.data_appended(outcome);
                 }
-                Counts { bytes: sealed.length, ..self.publishing.counts() }
+                let counts = self.publishing.counts();
+                Counts { bytes: counts.staged.with_payloads(sealed.length), ..counts }
             }
             Log::Cursor => {
                 while let Some(outcome) = self.settling.lane.appended() {

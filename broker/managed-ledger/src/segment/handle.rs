@@ -21,7 +21,7 @@ use crate::{
     cursor::Cursor,
     dedup::{ProducerId, WrappingProducer},
     error::{ProducerError, PublishError, SettleError},
-    list::Listed,
+    list::{Listed, Stage},
     moment::Timekeeper,
     recalls::Recalls,
     types::{
@@ -60,11 +60,14 @@ impl ManagedLedger {
     pub fn stats(&self) -> Stats {
         let list = self.shared.view.list();
         let closed: u64 = list.data.iter().map(|listed| listed.counts.bytes).sum();
+        let not_uploaded = list.data.iter().filter(|listed| listed.stage() < Some(Stage::Uploaded));
+        let staged: u64 = not_uploaded.map(Listed::staged_bytes).sum();
         Stats {
             first_offset: self.first_offset(),
             next_offset: *self.shared.end.borrow(),
             ledgers: list.data.iter().map(Listed::ledgers).sum::<u64>() as usize,
             stored_bytes: closed + self.shared.view.open_bytes(),
+            staged_bytes: staged + self.shared.view.open_staged_bytes(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! One of a segment's two logs, as its owner drives it: the open ledger, and the entries that wait for an acknowledgement in it.
 //!
 //! ```text
-//! pending   a b c | d e        a b c are sent to the open ledger, in order; d e wait (no ledger, no capacity, or a roll)
+//! pending   a b c | d e        a b c are sent to the open ledger, in order; d e wait (no ledger, no capacity, a roll or an upload)
 //!           `sent`
 //! ```
 //! After a write failure everything not acknowledged is sent again to the next ledger, once the old one is closed (M2).
@@ -68,6 +68,15 @@ enum Phase {
     Open(Appender),
     /// No more entries: it is being sealed, then closed by a list change.
     Closing(Appender),
+}
+
+/// The decision about the oldest entry that is not sent yet. No later one overtakes it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    Send,
+    Wait,
+    /// It starts a roll, and waits for it.
+    NextLedger,
 }
 
 /// An event in a lane.
@@ -260,18 +269,19 @@ impl<T> Lane<T> {
     }
 
     /// Sends the waiting entries in order, as far as the writer has capacity (W5). `birth` gives a ledger's header entry, which
-    /// precedes the next entry. An entry for which `needs_next_ledger` holds starts a roll and waits for it.
+    /// precedes the next entry. `encode` is called again for an entry that the writer has refused.
     pub(super) fn send(
         &mut self,
         birth: impl Fn(&T) -> Option<Payload>,
-        needs_next_ledger: impl Fn(&T) -> bool,
+        turn_of: impl Fn(&T) -> Turn,
         mut encode: impl FnMut(&mut T) -> Payload,
     ) {
         let Phase::Open(appender) = &mut self.phase else { return };
         while self.blocked.is_none() && !self.is_stuck && self.sent < self.pending.len() {
             let next = &mut self.pending[self.sent];
-            if needs_next_ledger(next) {
-                self.roll = true;
+            let turn = turn_of(next);
+            if turn != Turn::Send {
+                self.roll |= turn == Turn::NextLedger;
                 return;
             }
             let first = if self.header == HeaderState::Due { birth(next) } else { None };

@@ -207,9 +207,9 @@ impl SegmentTask {
         true
     }
 
-    /// Lets both writers work. Returns whether a lane had an event.
+    /// Lets both writers and the uploads work. Returns whether a lane had an event.
     fn poll_lanes(&mut self, context: &mut Context<'_>) -> bool {
-        let mut any = false;
+        let mut any = self.publishing.poll_uploads(context);
         for log in [Log::Data, Log::Cursor] {
             let event = match log {
                 Log::Data => self.publishing.lane.poll(context),
@@ -410,6 +410,7 @@ impl SegmentTask {
         self.shared.metrics().ticks.inc();
         // A ledger for markers is rolled to find out whether the disks take messages again.
         if self.publishing.is_open_for(self.roll_age())
+            || self.publishing.has_old_references(Duration::ZERO)
             || self.publishing.is_full()
             || self.has_waste_in_open_ledger(Duration::ZERO, self.shared.resources.moment())
             || self.publishing.takes_only_markers()

@@ -4,7 +4,9 @@ mod copies;
 mod markers;
 mod names;
 mod outcomes;
+mod staged;
 mod streams;
+mod uploads;
 
 use std::{
     cell::Cell,
@@ -27,8 +29,16 @@ use geminga_runtime::{budget::Permit, telemetry::TraceContext};
 use tokio::{sync::oneshot, time::Instant};
 
 pub(super) use self::outcomes::News;
-use self::{names::Names, streams::Opening};
-use super::{Shared, lane::Lane};
+use self::{
+    names::Names,
+    staged::SentReferences,
+    streams::Opening,
+    uploads::{Form, Uploads},
+};
+use super::{
+    Shared,
+    lane::{Lane, Turn},
+};
 use crate::{
     dedup::{Chain, ProducerId, SESSION_PREFIX, Verdict, Window, WrappingProducer, wraps},
     entry_header::{self, TooLarge},
@@ -77,6 +87,11 @@ pub(super) struct Publishing {
     first_open: Option<Offset>,
     /// The ledger was placed on disks that are too full for messages.
     is_for_markers: bool,
+    /// None until the first payload is to be staged.
+    uploads: Option<Box<Uploads>>,
+    sent_references: SentReferences,
+    /// When the open ledger is rolled because it has references.
+    staged_until: Option<Instant>,
 }
 
 /// An item for the data log.
@@ -115,6 +130,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    fn offset(&self) -> Offset {
+        Offset(self.header.base_offset)
+    }
+
     fn txn(&self) -> Option<TxnId> {
         TxnId::from_bytes(&self.header.txn).ok()
     }
@@ -141,6 +160,9 @@ impl Publishing {
             earliest_ms: 0,
             first_open,
             is_for_markers: false,
+            uploads: None,
+            sent_references: SentReferences::default(),
+            staged_until: None,
         }
     }
 
@@ -152,6 +174,10 @@ impl Publishing {
         *self.shared.open_counts.lock() = Counts::default();
         (self.time_bound_ms, self.earliest_ms) = (time_index::LOWEST, 0);
         self.is_for_markers = false;
+        (self.sent_references, self.staged_until) = (SentReferences::default(), None);
+        if let Some(uploads) = &mut self.uploads {
+            uploads.forget_pin();
+        }
         let free_bytes = || self.shared.resources.client.least_free_bytes(&writer.metadata().value);
         self.bytes_max = self.shared.config().ledger_bytes_max(free_bytes);
         self.lane.open(writer);
@@ -181,9 +207,14 @@ impl Publishing {
         self.bytes_max
     }
 
+    /// The open ledger's size, with each confirmed reference counted as its payload; 0 without a ledger.
+    pub(super) fn length(&self) -> u64 {
+        self.lane.writer().map_or(0, |_| self.counts.staged.with_payloads(self.lane.length()))
+    }
+
     /// Whether the open ledger is to be rolled for its size (M2).
     pub(super) fn is_full(&self) -> bool {
-        let (config, length) = (self.shared.config(), self.lane.length());
+        let (config, length) = (self.shared.config(), self.length());
         length >= self.bytes_max
             || (length >= config.roll_bytes && self.is_open_for(config.roll_age_min))
     }
@@ -196,27 +227,51 @@ impl Publishing {
 
     /// Sends what waits.
     pub(super) fn send(&mut self) {
+        self.ask_for_pin();
         let shared = &self.shared;
         let birth = |item: &Item| Some(shared.lineage()?.first_entry(Log::Messages, item.header()));
         let earliest_ms = Cell::from_mut(&mut self.earliest_ms);
-        // No ledger opens while the metadata store does not answer, and publishing goes on then (O3).
-        let needs_next_ledger = |item: &Item| {
-            item.header().publish_time_ms < earliest_ms.get()
+        let (uploads, sent) = (self.uploads.as_deref(), Cell::from_mut(&mut self.sent_references));
+        let form_of =
+            move |batch: &Batch| uploads.map_or(Form::Payload, |it| it.form(batch.offset()));
+        let turn_of = |item: &Item| {
+            // No ledger opens while the metadata store does not answer, and publishing goes on then (O3).
+            if item.header().publish_time_ms < earliest_ms.get()
                 && shared.resources.client.lease_status().confirmed()
+            {
+                return Turn::NextLedger;
+            }
+            let Item::Batch(batch) = item else { return Turn::Send };
+            match form_of(batch) {
+                Form::Unknown => Turn::Wait,
+                Form::Payload if !sent.get().fit_into(batch) => Turn::NextLedger,
+                Form::Payload | Form::Reference(_) => Turn::Send,
+            }
         };
         let (bound, spare) = (&mut self.time_bound_ms, &mut self.spare);
-        self.lane.send(birth, needs_next_ledger, |item| {
+        self.lane.send(birth, turn_of, |item| {
             earliest_ms.set(item.header().publish_time_ms);
             match item {
                 Item::Batch(batch) => {
                     *bound = time_index::joined(*bound, batch.time_bound_ms);
                     batch.header.time_bound_ms = *bound;
-                    let entry =
-                        entry_header::encode_reusing(spare, &batch.header, batch.payload.clone());
+                    // A wait for the object store says nothing about the bookies (RD8).
+                    if let Some(uploads) = uploads {
+                        batch.taken_at = batch.taken_at.max(uploads.waited_until());
+                    }
+                    let entry = if let Form::Reference(reference) = form_of(batch) {
+                        sent.set(sent.get().with(batch.offset(), &reference));
+                        batch.header.staged = sent.get().totals.to_wire();
+                        entry_header::encode_reference(spare, &batch.header, &reference)
+                    } else {
+                        batch.header.staged = sent.get().totals.to_wire();
+                        entry_header::encode_reusing(spare, &batch.header, batch.payload.clone())
+                    };
                     Payload { trace: batch.trace, ..entry }
                 }
                 Item::Control(header, _) | Item::Marker(header, ..) => {
                     header.time_bound_ms = *bound;
+                    header.staged = sent.get().totals.to_wire();
                     entry_header::encode(header, Bytes::new())
                 }
             }
@@ -399,6 +454,7 @@ impl Publishing {
             let _ = answer.send(Err(PublishError::TooLarge { bytes }));
             return false;
         }
+        self.stage(self.next_offset, &batch.payload);
         self.next_offset = self.next_offset.advance(u64::from(batch.count));
         self.lane.push(Item::Batch(Box::new(Batch {
             producer: batch.producer,

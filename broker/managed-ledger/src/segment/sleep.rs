@@ -101,13 +101,14 @@ impl SegmentTask {
             || self.old_ledgers.is_busy()
             || self.old_ledgers.checks.to_upload().is_some()
             || self.publishing.takes_only_markers()
-            || self.publishing.lane.length() >= shared.config().roll_bytes
+            || self.publishing.length() >= shared.config().roll_bytes
     }
 
     /// Whether a tick may have work after this time, which is at the moment `then`.
     fn tick_has_work(&self, time: Duration, then: Moment) -> bool {
         let rolls = self.publishing.lane.is_open()
             && (self.publishing.is_open_for(self.roll_age().saturating_sub(time))
+                || self.publishing.has_old_references(time)
                 || self.has_waste_in_open_ledger(time, then));
         rolls
             || self.may_rest_in(time)

@@ -31,7 +31,7 @@ impl ManagedLedger {
     }
 
     /// Removes the policy: nothing is trimmed, offloaded or deleted from now on, as before a policy was set. An upload in progress
-    /// still finishes, which only adds a copy.
+    /// still finishes, which only adds a copy. Ledgers with references are still offloaded (DL7).
     pub fn clear_policy(&self) {
         self.shared.policy.send_if_modified(|set| set.take().is_some());
     }

@@ -16,6 +16,7 @@ use crate::{
     limits,
     moment::Moment,
     offload::plan::{self, Plan, Situation},
+    policy::TierPolicy,
 };
 
 /// A segment that was closed cleanly.
@@ -105,6 +106,9 @@ impl SegmentTask {
             let then = now.after(time, proven);
             self.policy_has_work(then) || (not_due > 0 && self.not_due_at(then) < not_due)
         });
+        // A ledger with references keeps the staging objects of all topics, whatever the policy says (DL7).
+        let latest = self.has_references().then_some(self.shared.config().staged_ledger_age);
+        let maintenance_in = maintenance_in.into_iter().chain(latest).min();
         drop(answer.send(ClosedSegment { current: self.changes.current(), maintenance_in }));
     }
 
@@ -117,7 +121,9 @@ impl SegmentTask {
 
     /// A later moment never turns a yes into a no.
     pub(super) fn policy_has_work(&self, now: Moment) -> bool {
-        let Some(policy) = self.shared.policy.borrow().clone() else { return false };
+        let Some(policy) = self.shared.policy.borrow().clone() else {
+            return self.has_references() && self.plan_has_work(None, now);
+        };
         let (list, end) = (self.changes.list(), self.shared.stable_offset());
         let start = self.shared.view.log_start().max(list.external_log_start);
         let open = *self.shared.open_counts.lock();
@@ -125,10 +131,19 @@ impl SegmentTask {
         limits::expires_before(&policy, now).is_some_and(expires)
             || self.cutoff_to_search(self.start_rule(&policy), start, now).is_some()
             || self.may_be_due(&policy, now)
-            || self.decide_by(Some(policy), |present| {
-                let plan = plan::plan(&Situation { now, ..present.clone() });
-                Plan { upload: plan.upload.filter(|_| present.cold), ..plan } != Plan::default()
-            })
+            || self.plan_has_work(Some(policy), now)
+    }
+
+    fn plan_has_work(&self, policy: Option<TierPolicy>, now: Moment) -> bool {
+        self.decide_by(policy, |present| {
+            let plan = plan::plan(&Situation { now, ..present.clone() });
+            Plan { upload: plan.upload.filter(|_| present.cold), ..plan } != Plan::default()
+        })
+    }
+
+    /// Whether a closed ledger with references is on bookies.
+    fn has_references(&self) -> bool {
+        self.changes.list().data.iter().any(|row| row.staged_bytes() > 0)
     }
 }
 

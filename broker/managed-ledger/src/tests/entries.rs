@@ -313,7 +313,7 @@ async fn data_of_a_later_version_is_refused_with_its_number_and_not_guessed_at()
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(later(vec![2, 0, 0, 0, 0]).await, 2, "the format of entries");
+    assert_eq!(later(vec![3, 0, 0, 0, 0]).await, 3, "the format of entries");
     // A control entry (field 9) of kind 11: an empty message.
     assert_eq!(later(vec![1, 4, 0, 0, 0, 0x4a, 2, 0x5a, 0]).await, 11);
 }

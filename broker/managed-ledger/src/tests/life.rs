@@ -115,6 +115,7 @@ pub(super) fn nearly_full(capacity: usize) -> List {
         first_publish_ms: 1 << 41,
         last_publish_ms: 1 << 41,
         time_bound_ms: 1 << 41,
+        ..Counts::default()
     };
     for id in 1_000_000.. {
         if list.open(Log::Data, LedgerId(id)).is_err() {

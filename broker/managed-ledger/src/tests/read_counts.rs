@@ -165,9 +165,11 @@ async fn the_replay_of_a_load_reads_little_before_its_first_entry() {
     let (closed, view) = (list.data[0].clone(), View::new(node.ledgers.0.clone(), SEGMENT, list));
     let (before, from) = (bytes_read(&world, &node), Offset(closed.end().0 - 20 * 100));
     let mut replayed = 0;
-    view.replay(&closed, from, EntryId(0), |batch| replayed += stored_bytes(&batch))
-        .await
-        .expect("readable");
+    let replay = view.replay(&closed, from, EntryId(0), |header, body| {
+        let head = entry_header::encode(&header, Bytes::new());
+        replayed += (head.len() + body.payload_bytes()) as u64;
+    });
+    replay.await.expect("readable");
     check("replay", bytes_read(&world, &node) - before, replayed);
 }
 

@@ -35,6 +35,7 @@ impl Shelf {
             first_publish_ms: at_ms,
             last_publish_ms: at_ms + 9,
             time_bound_ms: at_ms + 10,
+            ..Counts::default()
         };
         let list = self.list();
         list.open(Log::Data, id).expect("capacity");

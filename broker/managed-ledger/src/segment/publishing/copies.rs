@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use geminga_proto::ids::Offset;
 use geminga_runtime::budget::Permit;
 
 use super::{Answer, Batch, Item, Publishing};
@@ -49,6 +50,7 @@ impl Publishing {
         if has_only_gaps && !is_gap && self.lane.is_open() {
             self.end_ledger();
         }
+        self.stage(Offset(header.base_offset), &payload);
         (self.next_offset, self.last_publish_ms) = (end, header.publish_time_ms);
         let time_bound_ms = match is_gap {
             true => time_index::LOWEST,

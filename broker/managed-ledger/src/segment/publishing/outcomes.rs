@@ -64,9 +64,9 @@ impl Publishing {
             outcome = self.lane.appended();
         }
         if let Some((entry, end)) = confirmed.last {
-            let counts = Counts { bytes: self.lane.length(), ..self.counts };
+            let counts = Counts { bytes: self.length(), ..self.counts };
             *self.shared.open_counts.lock() = counts;
-            self.shared.view.confirmed(entry);
+            self.shared.view.confirmed(entry, counts.staged);
             for (id, outcome, _) in &confirmed.markers {
                 self.marked(*id, *outcome);
             }
@@ -101,7 +101,7 @@ impl Publishing {
     fn confirm(&mut self, entry: EntryId, keep: bool, confirmed: &mut Confirmed) {
         let Some(item) = self.lane.pop() else { return };
         let before = confirmed.last.map_or(Offset(0), |(_, end)| end);
-        let batch = match item {
+        let mut batch = match item {
             Item::Batch(batch) => batch,
             Item::Control(_, opening) => {
                 confirmed.granted.extend(opening);
@@ -125,6 +125,7 @@ impl Publishing {
             self.stored_in(id, &batch.header, &batch.producer);
         }
         self.shared.view.place(ledger, base, entry);
+        self.confirm_references(&mut batch.header);
         let counts = &mut self.counts;
         counts.entries = entry.0 + 1;
         counts.records += u64::from(count);
@@ -174,6 +175,8 @@ impl Publishing {
 
     /// Fails all accepted batches; the caller knows what that means for each.
     pub(in crate::segment) fn fail(&mut self, error: &PublishError) {
+        // Their offsets may be given to other payloads.
+        self.uploads = None;
         for item in self.lane.take_pending() {
             match item {
                 Item::Batch(batch) => {

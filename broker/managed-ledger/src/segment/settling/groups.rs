@@ -11,7 +11,7 @@ use geminga_proto::{
 };
 use prost::Message;
 
-use super::{Resolved, Settling, Waiting};
+use super::{super::lane::Turn, Resolved, Settling, Waiting};
 use crate::{
     cursor::{self, Cursor, Decided},
     cursor_log,
@@ -83,7 +83,7 @@ impl Settling {
     pub(in crate::segment) fn send(&mut self) {
         let shared = &self.shared;
         let birth = |_: &Group| Some(shared.lineage()?.first_log_entry(*shared.end.borrow()));
-        self.lane.send(birth, |_| false, |group| group.payload());
+        self.lane.send(birth, |_| Turn::Send, |group| group.payload());
     }
 
     /// Queues an empty entry, which shows whether the open ledger still accepts entries.

@@ -1,0 +1,106 @@
+//! The data log's part in diskless topics: it chooses the payloads that are staged, and counts the open ledger's references.
+
+use std::{sync::atomic::Ordering, task::Context, time::Duration};
+
+use bytes::Bytes;
+use geminga_ledger::entry::ENTRY_PAYLOAD_BYTES_MAX;
+use geminga_proto::{
+    Feature,
+    ids::{Offset, TopicId},
+    storage::v1::EntryHeader,
+};
+use prost::Message;
+use tokio::time::Instant;
+
+use super::{Batch, Publishing, uploads::Uploads};
+use crate::{
+    entry_header::PREFIX_BYTES,
+    list::Staged,
+    staging::{PAYLOAD_BYTES_MIN, Reference},
+};
+
+/// The most that the totals add to a header, in bytes.
+const TOTALS_BYTES_MAX: usize = 25;
+
+/// The references that were sent to the open ledger.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SentReferences {
+    pub(super) totals: Staged,
+    /// The offset of the last one.
+    last: Option<Offset>,
+}
+
+impl SentReferences {
+    /// Counts a batch once, however often the writer refuses it.
+    pub(super) fn with(self, offset: Offset, reference: &Reference) -> Self {
+        if self.last == Some(offset) {
+            return self;
+        }
+        let bytes = self.totals.bytes + u64::from(reference.length);
+        Self {
+            totals: Staged { bytes, references: self.totals.references + 1 },
+            last: Some(offset),
+        }
+    }
+
+    /// Whether an entry can hold the batch with its payload and the totals. Its size was checked without them.
+    pub(super) fn fit_into(self, batch: &Batch) -> bool {
+        self.last.is_none()
+            || PREFIX_BYTES + batch.header.encoded_len() + TOTALS_BYTES_MAX + batch.payload.len()
+                <= ENTRY_PAYLOAD_BYTES_MAX
+    }
+}
+
+impl Publishing {
+    /// Seeks a reference for the payload of a batch that is accepted now, if the policy asks for that.
+    pub(super) fn stage(&mut self, offset: Offset, payload: &Bytes) {
+        let (shared, now) = (&self.shared, self.lane.now());
+        let Some(staging) = shared.resources.staging() else { return };
+        let is_diskless = payload.len() >= PAYLOAD_BYTES_MIN
+            && shared.policy.borrow().as_ref().is_some_and(|policy| policy.diskless)
+            && shared.resources.feature_level.load(Ordering::Relaxed) >= Feature::Diskless.level()
+            && is_of_users(shared.segment.topic);
+        if is_diskless {
+            let first = || Box::new(Uploads::new(staging.clone(), shared.segment, now));
+            self.uploads.get_or_insert_with(first).add(offset, payload, now);
+        }
+    }
+
+    pub(super) fn ask_for_pin(&mut self) {
+        if let Some(uploads) = &mut self.uploads
+            && let Some(writer) = self.lane.writer().filter(|_| self.lane.is_open())
+        {
+            uploads.ask_for_pin(writer.id());
+        }
+    }
+
+    /// Returns whether a pin or an upload has ended. It must follow every [`Self::send`].
+    pub(in crate::segment) fn poll_uploads(&mut self, context: &mut Context<'_>) -> bool {
+        let now = self.lane.now();
+        self.uploads.as_mut().is_some_and(|uploads| uploads.poll(context, now))
+    }
+
+    /// A batch is durable. Its header is an ordinary one from now on.
+    pub(super) fn confirm_references(&mut self, header: &mut EntryHeader) {
+        if let Some(uploads) = &mut self.uploads {
+            uploads.remove(Offset(header.base_offset));
+        }
+        self.counts.staged = Staged::of(header);
+        if header.staged.take().is_some() && self.staged_until.is_none() {
+            // Ledgers that share staging objects close together, so that their offloads read each object once.
+            let age_ms = (self.shared.config().staged_ledger_age.as_millis() as u64).max(1);
+            let left = Duration::from_millis(age_ms - self.shared.now_ms() % age_ms);
+            self.staged_until = Some(self.lane.now() + left);
+        }
+    }
+
+    /// Whether the open ledger is to be rolled for the age of its references, or will be after `ahead` (DL7).
+    pub(in crate::segment) fn has_old_references(&self, ahead: Duration) -> bool {
+        self.staged_until.is_some_and(|at| at.saturating_duration_since(Instant::now()) <= ahead)
+    }
+}
+
+/// The broker's own logs must be readable without the object store.
+fn is_of_users(topic: TopicId) -> bool {
+    topic != TopicId::TRANSACTIONS && !topic.hidden_logs().contains(&topic)
+}
