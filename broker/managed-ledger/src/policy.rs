@@ -133,6 +133,7 @@ impl Default for TierPolicy {
             offload_after: None,
             offload_above_bytes: None,
             delete_lag: Duration::from_secs(4 * 3600),
+            diskless: false,
             retention_ms: None,
             retention_bytes: None,
             age_expires_groups: false,
