@@ -1,5 +1,6 @@
 //! Resources that all segments of a broker share: stores and clients, budgets, metrics and the time. They refer to no segment.
 
+pub(crate) mod passes;
 pub(crate) mod sweeper;
 
 use std::sync::{
@@ -16,7 +17,7 @@ use geminga_proto::{
 use geminga_runtime::{budget::ByteBudget, clock::SharedClock, random::Random, tasks::Tasks};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-use self::sweeper::Sweeper;
+use self::{passes::PassQueue, sweeper::Sweeper};
 use crate::{
     cache::{CatchUpCache, TailCache, Throttle},
     cold::{ColdReader, ColdStorage, Lru},
@@ -25,7 +26,6 @@ use crate::{
     list::Listed,
     metrics::ManagedLedgerMetrics,
     moment::{Jump, Moment, Timekeeper},
-    offload::pass::PassQueue,
     owned_names::Owners,
     staging::SharedStaging,
 };

@@ -9,11 +9,15 @@ use crate::{
         format::ObjectId,
         store::{ColdError, ColdStorage},
     },
-    error::ReadError,
+    entry_header,
     list::Listed,
-    read::View,
-    resources::UPLOAD_READ_BYTES,
+    read::{View, resolve},
+    resources::{Resources, UPLOAD_READ_BYTES},
+    staging::Purpose,
 };
+
+/// The payload bytes behind references that are read at a time.
+const RESOLVE_BYTES: usize = 1 << 20;
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +33,12 @@ pub(crate) enum Verdict {
 }
 
 /// Checks a ledger in the stage `Uploaded`.
-pub(crate) async fn check(view: &View, cold: &ColdStorage, listed: Listed) -> Verdict {
+pub(crate) async fn check(
+    view: &View,
+    resources: &Resources,
+    cold: &ColdStorage,
+    listed: Listed,
+) -> Verdict {
     let damage = match read_in_own_store(view, cold, &listed).await {
         Ok(()) => return Verdict::Intact,
         Err(
@@ -40,7 +49,7 @@ pub(crate) async fn check(view: &View, cold: &ColdStorage, listed: Listed) -> Ve
         }
         Err(damage) => damage,
     };
-    match read_bookies(view, listed).await {
+    match read_bookies(view, resources, listed).await {
         Ok(()) => Verdict::Damaged(damage.to_string()),
         Err(error) => Verdict::BothIncomplete(format!("{damage}; {error}")),
     }
@@ -67,12 +76,28 @@ async fn read_objects(view: &View, cold: &ColdStorage, listed: &Listed) -> Resul
     Ok(())
 }
 
-async fn read_bookies(view: &View, listed: Listed) -> Result<(), ReadError> {
+/// Another upload abandons the objects, so the payloads behind references must be readable too, and not only from those objects.
+async fn read_bookies(
+    view: &View,
+    resources: &Resources,
+    listed: Listed,
+) -> Result<(), UploadError> {
     let place = view.place_of(&Listed { offload: None, ..listed }).await?;
     let mut first = EntryId(0);
     while let Some(last) = place.last().filter(|last| first <= *last) {
         let entries = view.entry_run(&place, EntryRange { first, last }, UPLOAD_READ_BYTES).await?;
         first = entries.last_id().expect("a read gives at least one entry").next();
+        let (mut references, mut bytes) = (Vec::new(), 0);
+        for entry in entries.each() {
+            let reference = entry_header::reference_of(&entry.payload)
+                .map_err(|error| UploadError::Entry(entry.ledger, error.to_string()))?;
+            references.extend(reference);
+            bytes += reference.map_or(0, |reference| reference.length as usize);
+            if bytes >= RESOLVE_BYTES || entry.id.next() == first {
+                resolve(resources, &references, Purpose::Offload).await?;
+                (references, bytes) = (Vec::new(), 0);
+            }
+        }
     }
     Ok(())
 }

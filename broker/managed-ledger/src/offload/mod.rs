@@ -7,10 +7,15 @@
 //! Main path: [`plan`] decides what is due; the segment's owner (`segment/offload.rs`) makes each step of an [`Offload`] one change
 //! of the list; [`upload`] writes the objects into cold storage (`cold/`), where `read.rs` finds them. The module deliberately does
 //! not know about topic names, tenants or readers.
+//!
+//! A ledger with references to staging objects is offloaded whatever the policy says (DL7). The uploads of such ledgers share
+//! their reads in a [`pass`], as [`merge`] decides.
 
 pub(crate) mod check;
 pub(crate) mod inventory;
 pub(crate) mod janitor;
+pub(crate) mod merge;
+pub(crate) mod pass;
 pub(crate) mod plan;
 pub(crate) mod upload;
 pub(crate) mod verify;

@@ -1,10 +1,11 @@
 //! Plans the next steps for a segment's old ledgers. Pure: list, policy and time in, steps out.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use geminga_proto::ids::{LedgerId, Offset};
 
 use crate::{
+    config::ManagedLedgerConfig,
     list::{Counts, LEDGERS_PER_CHANGE, List, Listed, ListedState, Stage},
     moment::Moment,
     policy::TierPolicy,
@@ -15,7 +16,7 @@ use crate::{
 pub(crate) struct Situation<'a> {
     pub(crate) list: &'a List,
     pub(crate) now: Moment,
-    /// None: no policy was set, so nothing is trimmed, offloaded or deleted.
+    /// None: no policy was set, so nothing is trimmed, and only ledgers with references are offloaded.
     pub(crate) policy: Option<&'a TierPolicy>,
     /// The first offset that some subscription, or one about to open, has not settled; none without subscriptions.
     pub(crate) slowest: Option<Offset>,
@@ -37,6 +38,26 @@ pub(crate) struct Situation<'a> {
     pub(crate) cold: bool,
     /// Rows per index ledger; none if the cluster's versions do not allow index ledgers yet (U2).
     pub(crate) chapter_rows: Option<usize>,
+    pub(crate) staged: StagedTimes,
+}
+
+/// The settings for ledgers with references (DL7).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StagedTimes {
+    delete_lag: Duration,
+    /// A ledger that a trim will remove within this time is not offloaded.
+    trimmed_within: Duration,
+    clock_proven: Duration,
+}
+
+impl StagedTimes {
+    pub(crate) fn of(config: &ManagedLedgerConfig) -> Self {
+        Self {
+            delete_lag: config.staged_delete_lag,
+            trimmed_within: config.staged_ledger_age,
+            clock_proven: config.clock_proven,
+        }
+    }
 }
 
 impl Situation<'_> {
@@ -157,14 +178,24 @@ fn trim(situation: &Situation<'_>, rows: usize) -> (usize, Option<LedgerId>) {
 
 /// The ledgers to delete on bookies: only those whose upload ended at least the deletion lag ago (X3).
 fn delete(situation: &Situation<'_>, kept: &[Listed]) -> Vec<LedgerId> {
-    let Some(policy) = situation.policy else { return Vec::new() };
-    let lag_ms = policy.delete_lag.as_millis() as u64;
     let over = |listed: &&Listed| {
-        listed.offload.as_ref().is_some_and(|offload| {
-            offload.stage == Stage::Uploaded && situation.now.has_passed(offload.at_ms, lag_ms)
+        let uploaded = listed.offload.as_ref().filter(|offload| offload.stage == Stage::Uploaded);
+        let lag = delete_lag(listed, situation.policy, situation.staged);
+        uploaded.zip(lag).is_some_and(|(offload, lag)| {
+            situation.now.has_passed(offload.at_ms, lag.as_millis() as u64)
         })
     };
     kept.iter().filter(over).map(|listed| listed.id).take(LEDGERS_PER_CHANGE).collect()
+}
+
+/// The time for which an uploaded ledger stays on bookies; none for no limit. One with references keeps staging objects until then.
+pub(crate) fn delete_lag(
+    listed: &Listed,
+    policy: Option<&TierPolicy>,
+    times: StagedTimes,
+) -> Option<Duration> {
+    let staged = (listed.staged_bytes() > 0).then_some(times.delete_lag);
+    staged.into_iter().chain(policy.map(|policy| policy.delete_lag)).min()
 }
 
 /// Whether some of the row's ledgers are in no object.
@@ -186,12 +217,32 @@ fn is_wanted_cold(situation: &Situation<'_>, listed: &Listed, alone: u64) -> boo
         || policy.offload_above_bytes.is_some_and(|most| alone > most)
 }
 
-/// The ledger to upload: the oldest closed one that should be in cold storage and is not (X1).
+/// The rows whose ledgers with references are to be offloaded, whatever the policy says (DL7). Those that a trim is about to
+/// remove are left out.
+fn to_consolidate<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a Listed> + use<'a> {
+    let Situation { list, now, staged, cold, .. } = *situation;
+    let is_due = move |listed: &&Listed| cold && listed.staged_bytes() > 0 && waits(listed);
+    let trimmed = list.data.iter().find(is_due).map_or(0, |_| {
+        let now = now.after(staged.trimmed_within, staged.clock_proven);
+        let soon = Situation { now, dedup_next: list.closed_end(), ..situation.clone() };
+        trim(&soon, list.data.len()).0
+    });
+    list.data[trimmed..].iter().filter(is_due)
+}
+
+/// The ledger to upload (X1): one with references, or the oldest closed one that the policy wants in cold storage. The list needs
+/// no order among uploads, so older ledgers stay on bookies for as long as the policy says.
 fn upload(situation: &Situation<'_>, kept: &[Listed], alone: u64) -> Option<LedgerId> {
     // A ledger that a caller waits for is uploaded first, so that a repeatedly failing one does not block it.
     let mut waiting = kept.iter().filter(|listed| listed.chapter.is_none() && waits(listed));
     let forced = waiting.clone().find(|listed| situation.forced.contains(&listed.id));
-    let next = forced.or_else(|| waiting.find(|one| is_wanted_cold(situation, one, alone)));
+    let next = forced.or_else(|| {
+        let ordinary =
+            waiting.find(|one| one.staged_bytes() == 0 && is_wanted_cold(situation, one, alone));
+        let due = to_consolidate(situation).filter(|one| one.chapter.is_none()).chain(ordinary);
+        // Failed uploads take turns behind new ones, so that a damaged staging object holds up no other ledger.
+        due.min_by_key(|one| one.offload.as_ref().map(|offload| offload.at_ms))
+    });
     next.map(|listed| listed.id)
 }
 
@@ -206,7 +257,8 @@ fn chapter_to_upload(situation: &Situation<'_>, kept: &[Listed], alone: u64) -> 
         situation.forced.contains(&one.id)
             || (situation.cold && is_wanted_cold(situation, one, alone))
     };
-    waiting.find(wanted).map(|listed| listed.id)
+    let staged = || to_consolidate(situation).find(|one| one.chapter.is_some());
+    waiting.find(wanted).or_else(staged).map(|listed| listed.id)
 }
 
 /// A list with the rows of this many index ledgers has space for those of one more. Uploaded ledgers stay listed until they leave
@@ -225,7 +277,7 @@ fn bind(situation: &Situation<'_>) -> Option<Range<usize>> {
     }
     let offloads = situation.offloads();
     list.to_bind(size, |listed| {
-        let stays = offloads && !crowded && waits(listed);
+        let stays = listed.staged_bytes() > 0 || (offloads && !crowded && waits(listed));
         listed.state == ListedState::Closed
             && listed.end() <= situation.dedup_next
             && matches!(listed.stage(), None | Some(Stage::LedgerDeleted))
@@ -236,8 +288,6 @@ fn bind(situation: &Situation<'_>) -> Option<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use geminga_proto::ids::EntryId;
     use proptest::prelude::*;
 
@@ -273,7 +323,7 @@ mod tests {
                 bytes: one.bytes,
                 first_publish_ms: one.at_ms,
                 last_publish_ms: one.at_ms,
-                time_bound_ms: 0,
+                ..Counts::default()
             };
             list.close(id, counts);
             if one.stage > 0 && one.records > 0 {
@@ -345,6 +395,7 @@ mod tests {
                 forced: &forced,
                 cold: true,
                 chapter_rows: Some(4),
+                staged: StagedTimes::default(),
             };
             let plan = plan(&situation);
             prop_assert!(!plan.snapshot || dedup_next < list.closed_end().0, "it would help");
@@ -403,6 +454,7 @@ mod tests {
                 forced: &forced,
                 cold: true,
                 chapter_rows: Some(4),
+                staged: StagedTimes::default(),
             };
             plan(&situation).trim
         };
@@ -423,6 +475,7 @@ mod tests {
                 forced: &forced,
                 cold: true,
                 chapter_rows: Some(4),
+                staged: StagedTimes::default(),
             };
             let plan = plan(&situation);
             (plan.trim, plan.snapshot)
@@ -459,6 +512,7 @@ mod tests {
                 forced: &forced,
                 cold: true,
                 chapter_rows: Some(4),
+                staged: StagedTimes::default(),
             };
             assert_eq!(plan(&situation).trim, trimmed);
         }
@@ -484,6 +538,7 @@ mod tests {
                 forced: &forced,
                 cold: true,
                 chapter_rows: Some(4),
+                staged: StagedTimes::default(),
             };
             plan(&situation).upload.map(|id| id.0)
         };
@@ -495,5 +550,79 @@ mod tests {
         assert_eq!(next(&after(800)), Some(3), "its upload had begun");
         let above = |most| TierPolicy { offload_above_bytes: Some(most), ..TierPolicy::default() };
         assert_eq!((next(&above(20)), next(&above(30))), (Some(2), Some(3)));
+    }
+
+    /// The plan at 1,000 ms for a list in which these rows have references.
+    fn staged_plan(ledgers: &[Ledger], staged: &[usize], policy: Option<&TierPolicy>) -> Plan {
+        let mut list = list(ledgers, false);
+        for row in staged {
+            let counts = &mut list.data[*row].counts;
+            (counts.bytes, counts.staged.bytes, counts.staged.references) = (1_000, 900, 1);
+        }
+        let (delete_lag, trimmed_within) = (Duration::from_millis(100), Duration::from_millis(300));
+        plan(&Situation {
+            list: &list,
+            now: Moment::certain(1_000),
+            policy,
+            slowest: None,
+            dedup_next: Offset(0),
+            stable: Offset(u64::MAX),
+            copied_to: Offset(0),
+            kept_until_ms: 0,
+            compacting: false,
+            open_bytes: 0,
+            forced: &BTreeSet::new(),
+            cold: true,
+            chapter_rows: Some(4),
+            staged: StagedTimes { delete_lag, trimmed_within, clock_proven: Duration::ZERO },
+        })
+    }
+
+    #[test]
+    fn ledgers_with_references_are_uploaded_and_leave_the_bookies_whatever_the_policy_says() {
+        let one = |stage, since_ms| Ledger { records: 2, bytes: 10, at_ms: 0, stage, since_ms };
+        let ledgers = [one(0, 0), one(2, 0), one(2, 900), one(2, 901), one(1, 0), one(0, 0)];
+        for policy in [None, Some(&TierPolicy::default())] {
+            let plan = staged_plan(&ledgers, &[2, 3, 4, 5], policy);
+            assert_eq!(plan.delete, [LedgerId(3)]);
+            assert_eq!(plan.upload, Some(LedgerId(6)), "before the one that has failed");
+        }
+    }
+
+    #[test]
+    fn a_ledger_with_references_is_not_uploaded_if_it_is_about_to_be_trimmed() {
+        let one = |at_ms| Ledger { records: 2, bytes: 10, at_ms, stage: 0, since_ms: 0 };
+        let upload = |retention_ms| {
+            let policy = TierPolicy { retention_ms: Some(retention_ms), ..TierPolicy::default() };
+            staged_plan(&[one(500), one(900)], &[0, 1], Some(&policy)).upload.map(|id| id.0)
+        };
+        assert_eq!([upload(400), upload(800), upload(801)], [None, Some(2), Some(1)]);
+    }
+
+    #[test]
+    fn a_ledger_with_references_goes_into_no_index_ledger_before_its_upload() {
+        let one = Ledger { records: 2, bytes: 10, at_ms: 0, stage: 0, since_ms: 0 };
+        let mut list = list(&vec![one; 12], false);
+        let bound = |list: &List| {
+            bind(&Situation {
+                list,
+                now: Moment::certain(1_000),
+                policy: Some(&TierPolicy::default()),
+                slowest: None,
+                dedup_next: list.closed_end(),
+                stable: Offset(u64::MAX),
+                copied_to: Offset(0),
+                kept_until_ms: 0,
+                compacting: false,
+                open_bytes: 0,
+                forced: &BTreeSet::new(),
+                cold: true,
+                chapter_rows: Some(4),
+                staged: StagedTimes::default(),
+            })
+        };
+        let first = bound(&list).expect("ordinary ledgers go in").start;
+        list.data[first].counts.staged.bytes = 5;
+        assert!(bound(&list).is_none_or(|rows| !rows.contains(&first)));
     }
 }

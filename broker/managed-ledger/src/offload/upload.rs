@@ -1,6 +1,8 @@
 //! Uploads one closed ledger. Reads from bookies run one step ahead of the writes, and every object is read back before it is
 //! accepted (X1, X2). Runs in parallel with the segment's owner, with its own budget.
 
+mod staged;
+
 use std::{ops::Range, sync::Arc};
 
 use geminga_ledger::{Entries, bookie_rpc::EntryRange, entry::Entry};
@@ -17,6 +19,7 @@ use crate::{
     list::{Listed, Object},
     read::{Place, View},
     resources::UPLOAD_READ_BYTES,
+    staging::ResolveError,
     types::TierProgress,
 };
 
@@ -34,6 +37,12 @@ pub(crate) enum UploadError {
     Ledger(#[from] ReadError),
     #[error("ledger {0} cannot be understood: {1}")]
     Entry(geminga_proto::ids::LedgerId, String),
+    #[error("staged payloads cannot be read: {0}")]
+    Staged(#[from] ResolveError),
+    #[error("the ledger refers to staging objects, which this broker cannot read")]
+    NoStaging,
+    #[error("the upload's task ended")]
+    Ended,
     #[error(transparent)]
     Store(#[from] ColdError),
     #[error(transparent)]
@@ -51,6 +60,9 @@ pub(crate) struct Upload {
     pub(crate) uuid: [u8; 16],
     /// The memory of all uploads together, in bytes.
     pub(crate) budget_bytes: u64,
+    /// The sizes at which a block and an object end.
+    pub(crate) block_bytes: usize,
+    pub(crate) object_bytes: u64,
     pub(crate) watchers: Vec<mpsc::Sender<TierProgress>>,
     /// Bytes of the ledgers uploaded before this one, for the watchers.
     pub(crate) bytes_before: u64,
@@ -101,13 +113,7 @@ impl Upload {
         let (segment, ledger, uuid) = (self.segment, self.listed.id, self.uuid);
         let id = ObjectId { segment, ledger, uuid, part: part as u32 };
         let write = ObjectWrite::new(&self.cold, id.name());
-        Writing {
-            id,
-            encoder: Encoder::new(id, first, self.cold.config().block_bytes),
-            write,
-            entries: 0,
-            next,
-        }
+        Writing { id, encoder: Encoder::new(id, first, self.block_bytes), write, entries: 0, next }
     }
 
     async fn write(
@@ -125,7 +131,7 @@ impl Upload {
             while let Some(piece) = writing.encoder.take(piece_bytes) {
                 writing.write.write(piece).await?;
             }
-            if writing.encoder.is_full(self.cold.config().object_bytes) {
+            if writing.encoder.is_full(self.object_bytes) {
                 let next = self.begin(objects.len() + 1, entry.id.next(), writing.next);
                 let full = std::mem::replace(&mut writing, next);
                 objects.push(self.end(full).await?);

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use geminga_ledger::LedgerWriter;
 use geminga_proto::{
     Feature,
-    ids::{LedgerId, Offset},
+    ids::{LedgerId, Offset, SegmentId},
 };
 use geminga_runtime::clock::Timestamp;
 use tokio::sync::mpsc;
@@ -27,13 +27,15 @@ use crate::{
     list::Listed,
     offload::{
         check::{Verdict, check},
+        merge::WHOLE_OBJECTS_MAX,
         plan,
-        plan::{CROWDED, Plan, Situation},
-        upload::Upload,
+        plan::{CROWDED, Plan, Situation, StagedTimes},
+        upload::{Upload, UploadError},
     },
     policy::TierPolicy,
     policy_keys::PolicyKeys,
     resources::{read_memory_bytes, upload_memory_bytes},
+    staging::ResolveError,
     types::TierProgress,
 };
 
@@ -219,6 +221,7 @@ impl SegmentTask {
             forced: self.old_ledgers.forced(),
             cold: self.shared.resources.cold.is_some(),
             chapter_rows: self.shared.chapter_rows(),
+            staged: StagedTimes::of(self.shared.config()),
         })
     }
 
@@ -229,7 +232,9 @@ impl SegmentTask {
             self.upload_failed(ledger, NO_COLD_STORAGE.to_owned());
             return None;
         };
-        let objects = (listed.counts.bytes / cold.config().object_bytes.max(1)) as usize + 2;
+        let objects = listed.counts.bytes / cold.config().object_bytes.max(1);
+        let least = if listed.staged_bytes() > 0 { WHOLE_OBJECTS_MAX } else { 0 };
+        let objects = objects.max(least) as usize + 2;
         let uuid = self.shared.resources.random.uuid();
         let (changer, current) = (self.changer(), self.changes.current());
         let at_ms = self.shared.now_ms();
@@ -254,29 +259,35 @@ impl SegmentTask {
             listed,
             uuid,
             budget_bytes: budget.total(),
+            block_bytes: cold.config().block_bytes,
+            object_bytes: cold.config().object_bytes,
             watchers,
             bytes_before,
             bytes_total,
         };
         let bytes = upload_memory_bytes(&upload.cold, self.shared.config());
-        let run = async move {
-            // An upload that would exceed the budget waits. A single upload always fits.
-            let _permit = budget.acquire(bytes).await;
-            upload.run().await
+        let resources = &self.shared.resources;
+        let task = if upload.listed.staged_bytes() > 0 {
+            resources.tasks.spawn_returning("offload", upload.consolidate(Arc::clone(resources)))
+        } else {
+            resources.tasks.spawn_returning("offload", async move {
+                // An upload that would exceed the budget waits. A single upload always fits.
+                let _permit = budget.acquire(bytes).await;
+                upload.run().await
+            })
         };
-        let task = self.shared.resources.tasks.spawn_returning("offload", run);
         self.old_ledgers.begin_upload(ledger, uuid, task);
     }
 
     fn start_check(&mut self, listed: Listed) {
         let (ledger, resources) = (listed.id, &self.shared.resources);
-        let (view, budget) = (Arc::clone(&self.shared.view), resources.offload_bytes.clone());
+        let (view, shared) = (Arc::clone(&self.shared.view), Arc::clone(resources));
         let cold = resources.cold_storage().cloned();
         let bytes = read_memory_bytes(self.shared.config());
         let run = async move {
             let Some(cold) = cold else { return Verdict::Unavailable(NO_COLD_STORAGE.to_owned()) };
-            let _permit = budget.acquire(bytes).await;
-            check(&view, &cold, listed).await
+            let _permit = shared.offload_bytes.acquire(bytes).await;
+            check(&view, &shared, &cold, listed).await
         };
         self.old_ledgers.checks.begin(ledger, resources.tasks.spawn_returning("object check", run));
     }
@@ -329,9 +340,15 @@ impl SegmentTask {
             OldLedgersEvent::UploadEnded(_, Ok(time)) => {
                 self.shared.metrics().upload_duration.observe(time.as_secs_f64());
             }
-            OldLedgersEvent::UploadEnded(ledger, Err(why)) => {
+            OldLedgersEvent::UploadEnded(ledger, Err(error)) => {
                 self.shared.metrics().upload_failures.inc();
-                self.upload_failed(ledger, why);
+                if let UploadError::Staged(ResolveError::Damaged(why)) = &error {
+                    self.shared.metrics().object_damage.inc();
+                    let SegmentId { topic, segment } = self.shared.segment;
+                    let (topic, ledger) = (topic.0, ledger.0);
+                    tracing::error!(topic, segment, ledger, why, "staging object damaged");
+                }
+                self.upload_failed(ledger, error.to_string());
             }
             OldLedgersEvent::Checked(ledger, verdict) => self.checked(ledger, &verdict),
         }
@@ -354,8 +371,10 @@ impl SegmentTask {
     fn list_upload(&mut self, Uploaded { ledger, uuid, objects }: Uploaded) -> Job {
         let (changer, current) = (self.changer(), self.changes.current());
         let at_ms = self.shared.now_ms();
-        let lag =
-            self.shared.policy.borrow().clone().map(|policy| policy.delete_lag).unwrap_or_default();
+        let (policy, times) =
+            (self.shared.policy.borrow().clone(), StagedTimes::of(self.shared.config()));
+        let lag = self.listed(ledger).and_then(|it| plan::delete_lag(&it, policy.as_ref(), times));
+        let lag = lag.unwrap_or_default();
         async move {
             let result = changer.uploaded(current, ledger, uuid, at_ms, &objects).await;
             if result.is_ok() {

@@ -66,7 +66,7 @@ pub(super) struct Uploaded {
 pub(super) enum OldLedgersEvent {
     PolicySet,
     /// The duration of the ledger's upload, or its error.
-    UploadEnded(LedgerId, Result<Duration, String>),
+    UploadEnded(LedgerId, Result<Duration, UploadError>),
     Checked(LedgerId, Verdict),
 }
 
@@ -136,8 +136,8 @@ impl OldLedgers {
                 self.uploaded = Some(Uploaded { ledger, uuid, objects });
                 Ok(running.begun.elapsed())
             }
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("the upload's task ended".to_owned()),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(UploadError::Ended),
         };
         OldLedgersEvent::UploadEnded(ledger, result)
     }
