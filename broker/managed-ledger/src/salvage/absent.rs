@@ -62,7 +62,7 @@ impl Change<'_> {
     async fn judge_row(&mut self, at: usize) -> Result<usize, SalvageError> {
         let row = self.list.data[at].clone();
         let absent = self.absence(row.id).filter(|_| row.stage() != Some(Stage::LedgerDeleted));
-        let Some(absent) = absent else { return Ok(1) };
+        let Some(absent) = absent else { return self.adopt_upload(at).await.map(|()| 1) };
         // A trim takes the oldest ones.
         let is_trimmed = absent == Absent::Deleted && at == 0;
         let mut rows = match row.chapter {
@@ -99,6 +99,22 @@ impl Change<'_> {
         }
         self.forget(row.id);
         Ok(count)
+    }
+
+    /// Records the complete upload of a ledger with references. Bookies may still hold a ledger that was consolidated after the backup,
+    /// though its staging objects are deleted (DL4).
+    async fn adopt_upload(&mut self, at: usize) -> Result<(), SalvageError> {
+        let row = &self.list.data[at];
+        if row.staged_bytes() == 0 || row.stage() >= Some(Stage::Uploaded) {
+            return Ok(());
+        }
+        let found = self.uploads.row(self.salvage, row.id).await?;
+        let complete = found.filter(|found| found.counts.entries == row.counts.entries);
+        if let Some(offload) = complete.and_then(|complete| complete.offload) {
+            self.list.data[at].offload =
+                Some(crate::list::Offload { stage: Stage::Uploaded, ..offload });
+        }
+        Ok(())
     }
 
     /// The ledger as it is in cold storage; entries missing at its end are lost.
