@@ -14,7 +14,10 @@ use harness::{
     fleet::{self, Size},
     run::{Layer, run},
     seeds,
-    transactions::mirrors::{Mutant, Trial},
+    transactions::{
+        diskless,
+        mirrors::{Mutant, Trial},
+    },
 };
 
 /// A number from the environment.
@@ -44,7 +47,7 @@ const FEW: u64 = 40;
 const MANY: u64 = 3_000;
 
 /// The seeds from one number to another, and a smaller share for each layer that has seeds of its own.
-fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 17] {
+fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 18] {
     let share = |seeds: u64| seeds / 8;
     let of = |layer| layer + share(from)..layer + share(to);
     let leased = seeds::LEASED + share(from)..seeds::LEASED + to / 2;
@@ -67,6 +70,7 @@ fn ranges(from: u64, to: u64) -> [std::ops::Range<u64>; 17] {
         seeds::PARTITIONS + from / 20..seeds::PARTITIONS + to / 20,
         seeds::WORKERS + from / 20..seeds::WORKERS + to / 20,
         seeds::MIRRORS + from / 40..seeds::MIRRORS + to / 40,
+        seeds::DISKLESS + from / 20..seeds::DISKLESS + to / 20,
     ]
 }
 
@@ -104,17 +108,41 @@ fn one_seed_twice_is_one_run() {
 }
 
 /// The same script keeps every invariant without the mutant, and breaks this one with it.
-fn catches(mutant: Mutant, invariant: &str) {
+fn catches_in(seed: u64, layer: impl Fn(bool) -> Layer, invariant: &str) {
     if setting("SEED").or(setting("FIRST")).is_some() {
         return;
     }
     for is_on in [false, true] {
-        let layer = Layer::Mirrors(Some(Trial { mutant, is_on }));
-        let outcome = run(seeds::MIRRORS, layer, setting("TRACE").is_some());
+        let layer = layer(is_on);
+        let outcome = run(seed, layer, setting("TRACE").is_some());
         let (violation, events) = (outcome.violation, outcome.tail.join("\n"));
         let broken = violation.as_ref().map(|violation| violation.invariant);
         assert_eq!(broken, is_on.then_some(invariant), "\n{events}\n{layer:?}: {violation:?}");
     }
+}
+
+fn catches(mutant: Mutant, invariant: &str) {
+    catches_in(seeds::MIRRORS, |is_on| Layer::Mirrors(Some(Trial { mutant, is_on })), invariant);
+}
+
+fn catches_diskless(mutant: diskless::Mutant, invariant: &str) {
+    let layer = |is_on| Layer::Diskless(Some(diskless::Trial { mutant, is_on }));
+    catches_in(seeds::DISKLESS, layer, invariant);
+}
+
+#[test]
+fn a_diskless_topic_that_sends_a_receipt_before_the_upload_is_caught() {
+    catches_diskless(diskless::Mutant::EarlyReceipt, "resolves");
+}
+
+#[test]
+fn a_diskless_topic_that_pins_without_comparing_the_lower_bound_is_caught() {
+    catches_diskless(diskless::Mutant::NoComparison, "DL3");
+}
+
+#[test]
+fn a_diskless_topic_that_takes_old_references_is_caught() {
+    catches_diskless(diskless::Mutant::OldReferences, "resolves");
 }
 
 #[test]

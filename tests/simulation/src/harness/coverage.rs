@@ -303,6 +303,18 @@ kinds! {
     MirrorCancelLate: "cancel of a switch repeated later",
     MirrorTailSaved: "tail saved by a fail-back",
     MirrorRepublished: "tail published again",
+    // Diskless topics.
+    StagingReferenced: "reference to a staging object on a bookie",
+    StagingRefused: "request for a staging object refused",
+    StagingSlow: "request for a staging object slow",
+    StagingAnswerLost: "upload done without an answer",
+    StagingUploadLate: "upload done after its failure",
+    StagingDeleteLate: "collector frozen before a deletion",
+    StagingStoreDown: "object store down",
+    StagingGenerationFrozen: "brokers with an outdated generation",
+    StagingPinLate: "pin late by several generations (DL3)",
+    StagingRestored: "metadata store restored beside staging objects (DL4)",
+    DisklessTurnedOff: "diskless policy turned off under load",
     // AMQP exchanges.
     RoutedMessageConfirmed: "message routed by a new binding and confirmed",
     BindingWaited: "binding answered only after a broker's lease",

@@ -28,7 +28,7 @@ use super::{
     plan::{ClusterPlan, DispatchPlan, LedgerPlan, SegmentPlan},
     restore_run,
     segment_run::{self, Producer, Segment},
-    transactions::{self, mirrors},
+    transactions::{self, diskless, mirrors},
     world::{ClientNode, World},
 };
 
@@ -93,6 +93,8 @@ pub(crate) enum Layer {
     Workers,
     /// A namespace that changes sides between two clusters of whole brokers.
     Mirrors(Option<mirrors::Trial>),
+    /// A topic that is diskless at times, over several whole brokers.
+    Diskless(Option<diskless::Trial>),
 }
 
 /// Runs one seed on a runtime of its own.
@@ -112,6 +114,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
             | Layer::Partitions
             | Layer::Workers
             | Layer::Mirrors(_)
+            | Layer::Diskless(_)
     ) {
         builder.enable_io(); // a broker binds a port, though nobody connects to it
     }
@@ -143,6 +146,7 @@ pub(crate) fn run(seed: u64, layer: Layer, trace: bool) -> Outcome {
                 Layer::Partitions => Box::pin(transactions::run_partitions(&world)).await,
                 Layer::Workers => Box::pin(transactions::run_workers(&world)).await,
                 Layer::Mirrors(trial) => Box::pin(mirrors::run(&world, trial)).await,
+                Layer::Diskless(trial) => Box::pin(diskless::run(&world, trial)).await,
                 Layer::ManyLedgers => end(&world, many_ledgers_run::run(&world).await).await,
                 Layer::Maintenance => {
                     let clients = maintenance_run::run(&world, seed).await;

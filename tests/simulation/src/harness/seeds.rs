@@ -64,6 +64,9 @@ pub(crate) const WORKERS: u64 = 15_000_000;
 /// A million seeds from here on exercise a mirror between two clusters of whole brokers.
 pub(crate) const MIRRORS: u64 = 16_000_000;
 
+/// A million seeds from here on exercise diskless topics over several whole brokers.
+pub(crate) const DISKLESS: u64 = 17_000_000;
+
 /// The layer that a seed exercises.
 pub(crate) fn layer_of(seed: u64) -> Layer {
     match seed % 4 {
@@ -72,6 +75,7 @@ pub(crate) fn layer_of(seed: u64) -> Layer {
         _ if (PARTITIONS..PARTITIONS + 1_000_000).contains(&seed) => Layer::Partitions,
         _ if (WORKERS..WORKERS + 1_000_000).contains(&seed) => Layer::Workers,
         _ if (MIRRORS..MIRRORS + 1_000_000).contains(&seed) => Layer::Mirrors(None),
+        _ if (DISKLESS..DISKLESS + 1_000_000).contains(&seed) => Layer::Diskless(None),
         _ if seed >= EXCHANGES => Layer::Exchanges,
         _ if seed >= TRANSACTIONS && seed % 64 == 1 => Layer::Aborts,
         _ if seed >= TRANSACTIONS && seed % 64 == 2 => Layer::Races,

@@ -14,6 +14,7 @@
 //! - [`partitions`]: progress during a partition, and late requests
 //! - [`workers`]: the promises of a work queue
 //! - [`mirrors`]: I28 to I33, and the promises to clients across two clusters
+//! - [`diskless`]: DL1 to DL3, for the references to staging objects
 //! - [`shares`]: how ledgers are spread over bookies
 //!
 //! Each checks every event as it occurs, so that a violation appears next to its cause in the trace.
@@ -21,6 +22,7 @@
 mod application;
 mod bookie;
 mod copies;
+pub(crate) mod diskless;
 mod dispatch;
 pub(crate) mod half;
 pub(crate) mod hung_disks;

@@ -16,6 +16,7 @@ use geminga_broker::{
 use geminga_ledger::{
     ClientMetrics, LedgerClient, LedgerClientConfig, LedgerClientParts, Quorum,
     bookie_rpc::memory::{AddMode, MemoryBookie},
+    entry::Entry,
 };
 use geminga_managed_ledger::{
     ColdStorage, ManagedLedgerConfig, ManagedLedgerMetrics, ManagedLedgers, ManagedLedgersParts,
@@ -25,7 +26,10 @@ use geminga_metadata::{
     Backup, FaultPlan, FaultyStore, LeaseStatus, MemoryStore, Op, RangeRequest, SharedStore, Txn,
     keys,
 };
-use geminga_proto::{ids::Incarnation, storage::v1::Available};
+use geminga_proto::{
+    ids::{Incarnation, LedgerId},
+    storage::v1::Available,
+};
 use geminga_runtime::tasks::Tasks;
 use prost::Message;
 use tokio::time::{Instant, sleep};
@@ -33,6 +37,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Plan,
     calls::{Calls, Peer, address_of},
+    diskless::Stores,
     mirrors::Region,
 };
 use crate::harness::{
@@ -56,6 +61,7 @@ pub(super) struct Cluster {
     bookies: Vec<MemoryBookie>,
     cold: ColdStorage,
     region: Option<Region>,
+    diskless: Option<Arc<Stores>>,
     state: Mutex<State>,
 }
 
@@ -73,7 +79,12 @@ struct Process {
 }
 
 impl Cluster {
-    pub(super) async fn start(world: &Arc<World>, plan: &Plan, region: Option<Region>) -> Self {
+    pub(super) async fn start(
+        world: &Arc<World>,
+        plan: &Plan,
+        region: Option<Region>,
+        diskless: Option<Arc<Stores>>,
+    ) -> Self {
         let before = region.as_ref().map_or(0, |region| BOOKIES * region.side as u32);
         let bookies: Vec<_> =
             (1..=BOOKIES).map(|at| MemoryBookie::new(Incarnation(before + at))).collect();
@@ -85,8 +96,10 @@ impl Cluster {
         world.network.draw_by_time();
         let store: SharedStore = Arc::new(MemoryStore::new());
         let state = Mutex::new(State { store, generation: 0, processes: BTreeMap::new() });
-        let (calls, cold) = (Calls::new(world), ColdStorage::in_memory());
-        let cluster = Self { world: Arc::clone(world), calls, bookies, cold, region, state };
+        let calls = Calls::new(world);
+        let cold = diskless.as_ref().map_or_else(ColdStorage::in_memory, |stores| stores.cold());
+        let cluster =
+            Self { world: Arc::clone(world), calls, bookies, cold, region, diskless, state };
         cluster.fill_disks(false).await;
         cluster.start_all(plan).await;
         cluster
@@ -98,6 +111,11 @@ impl Cluster {
 
     pub(super) fn store(&self) -> SharedStore {
         self.state().store.clone()
+    }
+
+    /// Every bookie's copies of a ledger's entries.
+    pub(super) fn entries(&self, ledger: LedgerId) -> Vec<Entry> {
+        self.bookies.iter().flat_map(|bookie| bookie.held(ledger).into_values()).collect()
     }
 
     /// Nearly full disks take only urgent entries (D10).
@@ -128,7 +146,14 @@ impl Cluster {
 
     pub(super) async fn start_broker(&self, plan: &Plan, number: u64) {
         let (world, storage) = (&self.world, Tasks::new("storage"));
-        let store = self.region.as_ref().map_or_else(|| self.store(), |it| it.store(self.store()));
+        let mut store =
+            self.region.as_ref().map_or_else(|| self.store(), |it| it.store(self.store()));
+        let mut config = self.broker_config(plan, number);
+        let mut of_storage = storage_config(plan, self.state().generation);
+        if let Some(stores) = &self.diskless {
+            store = stores.metadata(store);
+            stores.configure(&mut config, &mut of_storage);
+        }
         let store =
             FaultyStore::new(store, world.random.fork(), FaultPlan::default(), &world.ether);
         let view = StoreView::new(store, TxnBook::default(), world.history.clone());
@@ -151,7 +176,7 @@ impl Cluster {
             clock: WatchedClock::shared(world),
             random: world.random.fork(),
             tasks: storage.clone(),
-            config: storage_config(plan, self.state().generation),
+            config: of_storage,
             metrics: ManagedLedgerMetrics::default(),
             cold: Some(self.cold.clone()),
         });
@@ -161,7 +186,7 @@ impl Cluster {
             lease_status: Some(setter),
             clock: WatchedClock::shared(world),
             random: world.random.fork(),
-            config: self.broker_config(plan, number),
+            config,
             metrics: BrokerMetrics::default(),
         };
         let broker = Broker::start(parts, geminga_broker::ProtocolMetrics::default());
@@ -188,6 +213,8 @@ impl Cluster {
         config.peer_transport = Some(transport);
         // Otherwise a policy would load the segments, and these would wake their coordinators.
         config.unasked_interval = Duration::from_secs(3_600);
+        // No round of the collector falls into a run without diskless topics, so it draws none of the store's faults.
+        config.diskless.generation_interval = Duration::from_secs(3_600);
         if plan.idles {
             config.unload_after = Duration::from_secs(6);
         }

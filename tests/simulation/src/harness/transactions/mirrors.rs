@@ -164,7 +164,7 @@ pub(crate) async fn run(world: &Arc<World>, trial: Option<Trial>) {
         let plan = Plan::for_mirrors(&random);
         history.note(format!("{side:?}: {plan:?}"));
         let region = Some(Region { side, link: Arc::clone(&link) });
-        let cluster = Box::pin(Cluster::start(world, &plan, region)).await;
+        let cluster = Box::pin(Cluster::start(world, &plan, region, None)).await;
         link.state().clusters.insert(side, Arc::clone(&cluster.calls));
         let (world, history) = (Arc::clone(world), history.clone());
         let is_calm = AtomicBool::new(trial.is_some());

@@ -12,6 +12,7 @@ mod calls;
 mod client;
 mod cluster;
 mod cuts;
+pub(crate) mod diskless;
 pub(crate) mod events;
 mod exchanges;
 mod half;
@@ -277,9 +278,18 @@ pub(crate) async fn run_workers(world: &Arc<World>) {
 }
 
 async fn play(world: &Arc<World>, plan: Plan, script: impl AsyncFnOnce(&Arc<Scene>, &Tasks)) {
+    play_with(world, plan, None, script).await;
+}
+
+async fn play_with(
+    world: &Arc<World>,
+    plan: Plan,
+    diskless: Option<Arc<diskless::Stores>>,
+    script: impl AsyncFnOnce(&Arc<Scene>, &Tasks),
+) {
     let history = world.history.clone();
     history.note(format!("{plan:?}"));
-    let (start, cluster) = (Instant::now(), Cluster::start(world, &plan, None).await);
+    let (start, cluster) = (Instant::now(), Cluster::start(world, &plan, None, diskless).await);
     let (world, is_calm) = (Arc::clone(world), AtomicBool::new(false));
     let scene = Arc::new(Scene { world, history, plan, start, cluster, is_calm });
     let clients = Tasks::new("clients");
