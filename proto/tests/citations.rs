@@ -1,5 +1,5 @@
 //! Comments cite the rules of the replication protocol by their codes, as in "EC5". Each code is defined in
-//! `docs/internals/protocol.md`, and once.
+//! `docs/internals/protocol.md` or `docs/internals/diskless.md`, and once.
 
 mod repository;
 
@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, path::Path};
 use repository::{files, read};
 
 /// The prefixes of rule codes; one or two digits follow.
-const PREFIXES: [&str; 26] = [
-    "A", "C", "D", "DC", "DD", "EC", "G", "HM", "I", "L", "M", "MD", "MR", "O", "R", "RD", "S",
-    "SM", "SP", "T", "TK", "TX", "U", "W", "WK", "X",
+const PREFIXES: [&str; 27] = [
+    "A", "C", "D", "DC", "DD", "DL", "EC", "G", "HM", "I", "L", "M", "MD", "MR", "O", "R", "RD",
+    "S", "SM", "SP", "T", "TK", "TX", "U", "W", "WK", "X",
 ];
 
 fn is_code(word: &str) -> bool {
@@ -49,7 +49,8 @@ fn comment<'a>(line: &'a str, mark: &str) -> &'a str {
 
 #[test]
 fn every_rule_that_is_cited_is_defined_once() {
-    let page = read(Path::new("docs/internals/protocol.md"));
+    let pages = ["docs/internals/protocol.md", "docs/internals/diskless.md"];
+    let page = pages.map(|path| read(Path::new(path))).concat();
     let mut defined: BTreeMap<&str, usize> = BTreeMap::new();
     for code in page.split("**").filter(|bold| is_code(bold)) {
         *defined.entry(code).or_default() += 1;
@@ -70,6 +71,6 @@ fn every_rule_that_is_cited_is_defined_once() {
             }
         }
     }
-    assert!(wrong.is_empty(), "docs/internals/protocol.md lacks rules:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "docs/internals lacks rules:\n{}", wrong.join("\n"));
     assert!(cited > 1_000, "only {cited} citations: they are not found any more");
 }
