@@ -9,7 +9,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** The processes of one system, in zones; closing removes them. Clients are in the first zone. */
+/** The processes of one system, in zones; closing removes them. Clients are in the first zone, unless their address names another. */
 final class Cluster implements AutoCloseable {
     static final int ZONES = 3;
     static final String ALLOCATIONS = "process_allocations_total";

@@ -87,6 +87,7 @@ final class Compare {
             case "throttled" -> clusters.throttled();
             case "cluster-pulsar" -> clusters.besidePulsar();
             case "large-batches" -> new StorageRows(options, rounds).largeBatches();
+            case "diskless", "diskless-counts" -> new DisklessRow(options, rounds).run(row.equals("diskless"));
             case "small-syncs" -> new StorageRows(options, rounds).smallSyncs();
             case "instructions" -> new StorageRows(options, rounds).instructions();
             case "catch-up" -> catchUp();

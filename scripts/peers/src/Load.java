@@ -9,10 +9,10 @@ import java.util.Map;
 /** One run of the Go program's `load` on a cluster. It has taken its uncounted steps when the constructor returns. */
 final class Load implements AutoCloseable {
     /** By the client's clock; percentiles are in milliseconds. */
-    record Times(double seconds, double p50, double p99, double p999) {}
+    record Times(double seconds, double p50, double p99, double p999, double publishP99) {}
 
-    /** The cost of the counted steps. `sentBytes` went to the client. The maps have the growth of Geminga's metrics, for brokers and for bookies. */
-    record Cost(Times times, double cpuMicros, double crossZoneBytes, double clientBytes, double sentBytes, Device device,
+    /** The cost of the counted steps. `sentBytes` went to the client, and `bookieBytes` to bookies. The maps have the growth of Geminga's metrics, for brokers and for bookies. */
+    record Cost(Times times, double cpuMicros, double crossZoneBytes, double clientBytes, double sentBytes, double bookieBytes, Device device,
         Map<String, Double> metrics, Map<String, Double> bookieMetrics) {}
 
     private final Path errors = Files.createTempFile(Machine.WORK, "load", null);
@@ -52,7 +52,7 @@ final class Load implements AutoCloseable {
         Sockets used = Sockets.of(cluster, client.pid());
         return new Cost(times, cpu, used.bytesSince(opened, (one, other) -> one.zone() != other.zone()),
             used.bytesSince(opened, (one, other) -> one.isClient() || other.isClient()), used.bytesSince(opened, (receiver, _) -> receiver.isClient()),
-            device, growth(Cluster.Role.BROKER, ofBrokers), growth(Cluster.Role.BOOKIE, ofBookies));
+            used.bytesSince(opened, (receiver, _) -> receiver.role() == Cluster.Role.BOOKIE), device, growth(Cluster.Role.BROKER, ofBrokers), growth(Cluster.Role.BOOKIE, ofBookies));
     }
 
     private Map<String, Double> growth(Cluster.Role role, Map<String, Double> before) throws IOException {

@@ -16,23 +16,24 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
         List.of("keyed", "fanout", "commits", "backlog", "sparse", "cluster-pulsar", "large-batches", "small-syncs", "instructions");
     private static final List<String> SPEED_ROWS = List.of("highest", "half-rate", "commits", "backlog", "cluster-catch-up", "delayed");
     /** The rows of the table of ratios, in its order. */
-    static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(), Stream.of("highest", "half-rate", "cluster-catch-up", "throttled",
+    static final List<String> TABLE = Stream.concat(CLUSTER_ROWS.stream(), Stream.of("highest", "half-rate", "cluster-catch-up", "throttled", "diskless",
         "catch-up", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "cpu", "transactions", "delayed")).toList();
-    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq", "remoting");
+    private static final List<String> OTHER_ROWS = List.of("rust", "python", "go", "java", "typescript", "kafka", "mirror", "pulsar", "rabbitmq", "rocketmq", "remoting",
+        "diskless-counts");
     static final String USAGE = """
         usage: scripts/peers/compare EXECUTABLE [ROW]... [OPTION VALUE]...
           EXECUTABLE          a release build of geminga
           ROW                 catch-up, publish, publish-tmpfs, latency, latency-tmpfs, topics, cpu, transactions: the default;
                               keyed, fanout, commits, backlog, sparse, cluster-pulsar, large-batches, small-syncs, instructions, or cluster
                               for these nine; highest, half-rate, cluster-catch-up, delayed, or speed for these four with commits and backlog;
-                              throttled; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, remoting,
-                              which are not in the table of ratios
+                              throttled, diskless; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, remoting,
+                              diskless-counts, which are not in the table of ratios
           --against EARLIER   compare with this executable instead of peers; exit with 1 if something is worse by more than a tenth.
                               The rows are then volume, batches, commits, keyed, backlog, delayed, compressed, waiting, catch-up, publish,
                               latency, all by default, with --rounds 3 --seconds 3 --rest 45 --backlog-mib 1024
           --output target/peers  the directory for ratios.md and ratios.svg
           --rounds 5          runs of each system
-          --seconds 4         the counted time of a run; half of it in the row transactions
+          --seconds 4         the counted time of a run; half of it in the row transactions, and 15 times as much for a diskless topic
           --warmup 12         seconds of the row's load that a peer gets before the rounds
           --bookies 1         bookies of the standalone
           --rate 10000        messages a second in the latency rows

@@ -6,7 +6,7 @@ import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.Callable;
 
-/** An S3 server whose reads take 30 ms longer: versitygw behind the Go program's `slow-store`. */
+/** An S3 server whose requests take 30 ms longer: versitygw behind the Go program's `slow-store`. */
 final class SlowStore {
     private static final String KEY = "benchmark";
 
@@ -41,6 +41,15 @@ final class SlowStore {
     Reads takeReads() throws IOException {
         String[] counts = Server.get(port, "/counts").split(" ");
         return new Reads(Double.parseDouble(counts[0]), Double.parseDouble(counts[1]));
+    }
+
+    /** Each step of an upload in parts is a PUT, and a HEAD is a GET. Listings and deletions are left out. */
+    record Requests(double puts, double gets) {}
+
+    /** Those since the last call. */
+    Requests takeRequests() throws IOException {
+        String[] counts = Server.get(port, "/requests").split(" ");
+        return new Requests(Double.parseDouble(counts[0]), Double.parseDouble(counts[1]));
     }
 
     /** The KiB a second of plain parallel GETs. */

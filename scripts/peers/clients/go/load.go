@@ -19,8 +19,8 @@ type load struct {
 	address, topic, zone           string
 	first, partitions, groups      int
 	size, batch, rate, lead, steps int
-	fetchMiB, consumerCount        int
-	spread                         time.Duration
+	fetchMiB, consumerCount, zones int
+	spread, linger                 time.Duration
 	keyless, commits, deletes      bool
 }
 
@@ -29,7 +29,7 @@ type workload func(*traffic, context.Context) (func(steps int) error, error)
 
 var workloads = map[string]workload{
 	"steady": (*traffic).steady, "single": (*traffic).single, "fill": (*traffic).fill, "drain": (*traffic).drain,
-	"delayed": (*traffic).delayed, "compressed": (*traffic).compressed, "waiting": (*traffic).waiting,
+	"delayed": (*traffic).delayed, "compressed": (*traffic).compressed, "waiting": (*traffic).waiting, "zones": (*traffic).fromZones,
 	"commit":   func(t *traffic, ctx context.Context) (func(int) error, error) { return t.commit(ctx, 1) },
 	"recommit": func(t *traffic, ctx context.Context) (func(int) error, error) { return t.commit(ctx, 0) },
 }
@@ -48,17 +48,19 @@ func runLoad(args []string) error {
 	flags.IntVar(&l.consumerCount, "consumers", 1, "consumers of compressed and waiting")
 	flags.IntVar(&l.groups, "groups", 0, "consumer groups")
 	flags.StringVar(&l.zone, "zone", "", "the consumers' zone")
+	flags.IntVar(&l.zones, "zones", 0, "the zones over which clients are spread")
+	flags.DurationVar(&l.linger, "linger", time.Millisecond, "the linger of the workload zones")
 	flags.BoolVar(&l.commits, "commits", false, "the groups commit every 5 s")
 	flags.IntVar(&l.size, "size", 1024, "bytes of a message")
 	flags.IntVar(&l.batch, "batch", 1, "messages in a step of single, and for each partition in a step of fill")
-	flags.IntVar(&l.rate, "rate", 1000, "steps a second of steady and delayed")
+	flags.IntVar(&l.rate, "rate", 1000, "steps a second of steady, zones and delayed")
 	flags.IntVar(&l.lead, "lead", 0, "steps that are not counted")
 	flags.IntVar(&l.steps, "steps", 1, "counted steps")
 	if len(args) < 3 || workloads[args[0]] == nil || flags.Parse(args[3:]) != nil || l.size < stampBytes || min(l.partitions, l.rate, l.steps) < 1 {
-		return errors.New("usage: bench load steady|single|fill|drain|commit|recommit|delayed|compressed|waiting ADDRESS TOPIC [FLAG]...")
+		return errors.New("usage: bench load steady|zones|single|fill|drain|commit|recommit|delayed|compressed|waiting ADDRESS TOPIC [FLAG]...")
 	}
 	l.address, l.topic = args[1], args[2]
-	limited, stop := context.WithTimeout(context.Background(), 5*time.Minute)
+	limited, stop := context.WithTimeout(context.Background(), 5*time.Minute+time.Duration((l.lead+l.steps)/l.rate)*time.Second)
 	defer stop()
 	ctx, fail := context.WithCancelCause(limited)
 	defer fail(nil)
@@ -75,6 +77,7 @@ func (t *traffic) run(ctx context.Context, prepare workload) error {
 		return err
 	}
 	t.takeDelays()
+	t.takeReceipts()
 	caller := bufio.NewScanner(os.Stdin)
 	fmt.Println("ready")
 	caller.Scan()
@@ -84,7 +87,7 @@ func (t *traffic) run(ctx context.Context, prepare workload) error {
 	}
 	seconds := time.Since(began).Seconds()
 	report := percentiles(t.takeDelays())
-	report["seconds"] = seconds
+	report["seconds"], report["publishP99"] = seconds, percentiles(t.takeReceipts())["p99"]
 	if err := json.NewEncoder(os.Stdout).Encode(report); err != nil {
 		return err
 	}

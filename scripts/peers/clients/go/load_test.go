@@ -41,3 +41,15 @@ func TestDueTimesAreShuffledAndKeepTheRate(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryProducerOfAZoneWritesEveryPartitionOnceInATurn(t *testing.T) {
+	l := load{partitions: 100, zones: 3}
+	seen := make(map[[2]int]bool)
+	for sent := range 300 {
+		producer, partition := l.inTurn(sent)
+		seen[[2]int{producer, int(partition)}] = true
+	}
+	if len(seen) != 300 {
+		t.Error(len(seen))
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,9 +22,9 @@ const (
 	rangesAtOnce = 8
 )
 
-// serveSlowStore stands in front of an S3 gateway that keeps its objects as files. It answers GETs of ranges from those files after
-// a delay. The path /counts has their number and the most that were in flight, since it was last read. The paths /near and /far
-// turn the delay off and on.
+// serveSlowStore stands in front of an S3 gateway that keeps its objects as files. It delays every request, and answers GETs of
+// ranges from those files. The path /counts has their number and the most that were in flight, since it was last read; /requests
+// has the writes and all reads of objects. The paths /near and /far turn the delay off and on.
 func serveSlowStore(args []string) error {
 	if len(args) != 3 {
 		return errors.New("usage: bench slow-store ADDRESS GATEWAY_ADDRESS DIRECTORY")
@@ -31,6 +32,19 @@ func serveSlowStore(args []string) error {
 	gateway := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: args[1]})
 	files := http.FileServer(http.Dir(args[2]))
 	var isNear atomic.Bool
+	var puts, gets atomic.Int64
+	arrive := func(r *http.Request) {
+		isOfObject := strings.Count(strings.Trim(r.URL.Path, "/"), "/") > 0
+		switch {
+		case isOfObject && (r.Method == http.MethodPut || r.Method == http.MethodPost):
+			puts.Add(1)
+		case isOfObject && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+			gets.Add(1)
+		}
+		if !isNear.Load() {
+			time.Sleep(storeLatency)
+		}
+	}
 	var mutex sync.Mutex
 	var requests, inFlight, most int
 	count := func(change int) {
@@ -46,16 +60,17 @@ func serveSlowStore(args []string) error {
 			defer mutex.Unlock()
 			fmt.Fprint(w, requests, most)
 			requests, most = 0, 0
+		case r.URL.Path == "/requests":
+			fmt.Fprint(w, puts.Swap(0), gets.Swap(0))
 		case r.URL.Path == "/near" || r.URL.Path == "/far":
 			isNear.Store(r.URL.Path == "/near")
 		case r.Method == http.MethodGet && r.Header.Get("Range") != "":
 			count(1)
 			defer count(-1)
-			if !isNear.Load() {
-				time.Sleep(storeLatency)
-			}
+			arrive(r)
 			files.ServeHTTP(w, r)
 		default:
+			arrive(r)
 			gateway.ServeHTTP(w, r)
 		}
 	}))

@@ -31,10 +31,11 @@ type traffic struct {
 	noise     *rand.ChaCha8
 	sent      int
 	// The deliveries that have not happened yet, and a signal that they were none.
-	owed   atomic.Int64
-	paid   chan struct{}
-	mutex  sync.Mutex
-	delays []time.Duration
+	owed  atomic.Int64
+	paid  chan struct{}
+	mutex sync.Mutex
+	// The times until deliveries; and in a load with zones, until receipts.
+	delays, receipts []time.Duration
 }
 
 func newTraffic(l load, fail context.CancelCauseFunc) *traffic {
@@ -47,10 +48,14 @@ func (t *traffic) connect(options ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(common, options...)...)
 }
 
+func (t *traffic) connectProducer(zone int, flushing kgo.Opt) (*kgo.Client, error) {
+	return t.connect(append(t.inZone(zone), flushing, kgo.DefaultProduceTopic(t.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(10_000_000), kgo.UnknownTopicRetries(1000))...)
+}
+
 // open returns when every partition has taken a message, and every group has committed it.
 func (t *traffic) open(ctx context.Context, flushing kgo.Opt) (err error) {
-	t.producer, err = t.connect(flushing, kgo.DefaultProduceTopic(t.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(10_000_000), kgo.UnknownTopicRetries(1000))
+	t.producer, err = t.connectProducer(0, flushing)
 	if err != nil {
 		return err
 	}
@@ -71,7 +76,7 @@ func (t *traffic) open(ctx context.Context, flushing kgo.Opt) (err error) {
 		if !t.commits {
 			options = append(options, kgo.DisableAutoCommit())
 		}
-		consumer, err := t.connect(options...)
+		consumer, err := t.connect(append(options, t.inZone(group)...)...)
 		if err != nil {
 			return err
 		}
@@ -114,13 +119,19 @@ func (t *traffic) noteDeliveries(count int) {
 }
 
 func (t *traffic) send(ctx context.Context, record *kgo.Record, due time.Time) {
+	t.sendBy(ctx, t.producer, record, due)
+}
+
+func (t *traffic) sendBy(ctx context.Context, producer *kgo.Client, record *kgo.Record, due time.Time) {
 	record.Value = make([]byte, t.size)
 	t.noise.Read(record.Value) // objects in tiered storage are compressed
 	binary.LittleEndian.PutUint64(record.Value, uint64(due.UnixNano()))
 	t.owed.Add(int64(t.groups))
-	t.producer.Produce(ctx, record, func(_ *kgo.Record, err error) {
+	producer.Produce(ctx, record, func(_ *kgo.Record, err error) {
 		if err != nil {
 			t.fail(err)
+		} else if t.zones > 0 {
+			t.noteReceipt(due)
 		}
 	})
 }
