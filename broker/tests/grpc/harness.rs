@@ -153,6 +153,12 @@ impl Cluster {
 
     /// Clusters with different seeds have different ids.
     pub(crate) async fn start_seeded(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut cluster = Self::without_broker(seed).await;
+        cluster.start_broker(change).await;
+        cluster
+    }
+
+    pub(crate) async fn without_broker(seed: u64) -> Self {
         let (random, tasks) = (Random::from_seed(seed), Tasks::new("test"));
         let (read, reads_by_key) = (Arc::default(), ReadsByKey::default());
         let store = Arc::new(MemoryStore::new());
@@ -161,7 +167,7 @@ impl Cluster {
         let store = FaultyStore::new(memory.clone(), random.fork(), FaultPlan::default(), &tasks);
         let (loopback, bookies) =
             (Loopback::new(), (1..=3).map(Incarnation).map(MemoryBookie::new));
-        let mut cluster = Self {
+        let cluster = Self {
             store,
             bookies: bookies.collect(),
             broker: None,
@@ -178,7 +184,6 @@ impl Cluster {
         };
         cluster.cut_bookies_off(false);
         cluster.register_bookies(true).await;
-        cluster.start_broker(change).await;
         cluster
     }
 

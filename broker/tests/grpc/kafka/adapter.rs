@@ -236,7 +236,7 @@ impl Application for Kafka {
         let spread_by = sent.key.as_ref().unwrap_or(&sent.text).as_bytes();
         let index = kafka_segment(spread_by, self.partitions(topic).await?).cast_signed();
         let transactional_id =
-            sent.commits.map(|_| format!("{topic} {}", sent.text).replace(['/', ' '], "-"));
+            sent.commits.map(|_| format!("{topic} {:.40}", sent.text).replace(['/', ' '], "-"));
         let (producer_id, producer_epoch) = match &transactional_id {
             Some(id) => self.begin(id, topic, index).await?,
             None => (-1, -1),

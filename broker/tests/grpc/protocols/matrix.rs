@@ -2,7 +2,7 @@
 //!
 //! Each test is one scenario. Every protocol creates a topic, all protocols write to it, and all read it twice: with consumers
 //! that were running before the first write, and with new ones after a crash. A reader has all messages when it has the marker
-//! at the end of each partition.
+//! at the end of each partition. The module `diskless` runs the same scenarios on diskless topics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::join_all};
+use geminga_managed_ledger::staging::PAYLOAD_BYTES_MIN;
 use geminga_proto::{
     admin::v1::{
         CompactTopicRequest, DeleteSubscriptionRequest, DescribeTopicRequest,
@@ -28,6 +29,7 @@ use super::{
     caught, final_answer, retried, set_policies, until,
 };
 use crate::{
+    diskless::{Bucket, set_diskless},
     harness::{Cluster, Settings, TIMEOUT},
     kafka::adapter::Kafka,
     schemas::{NAMESPACE, avro},
@@ -40,6 +42,14 @@ const KNOWN_FAILURES: &[&str] = &[];
 /// Above this size Pulsar's messages travel in chunks.
 const CHUNK_BYTES: usize = 2_000;
 const MARKER: &str = "end of partition";
+
+/// The policy `diskless` of all topics.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Diskless {
+    Off,
+    On,
+    Flipping,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scenario {
@@ -64,7 +74,25 @@ macro_rules! scenarios {
     ($($test:ident: $scenario:expr,)*) => {
         $(#[tokio::test]
         async fn $test() {
-            Box::pin(run($scenario)).await;
+            Box::pin(run($scenario, Diskless::Off)).await;
+        })*
+
+        mod diskless {
+            mod with_the_policy_on {
+                scenarios!(@ Diskless::On, $($test: $scenario,)*);
+            }
+            mod while_the_policy_flips {
+                scenarios!(@ Diskless::Flipping, $($test: $scenario,)*);
+            }
+        }
+    };
+    (@ $policy:expr, $($test:ident: $scenario:expr,)*) => {
+        use crate::protocols::matrix::{Diskless, Scenario, run};
+
+        $(#[tokio::test]
+        #[ignore = "long: cargo diskless"]
+        async fn $test() {
+            Box::pin(run($scenario, $policy)).await;
         })*
     };
 }
@@ -82,6 +110,16 @@ scenarios! {
     a_replay_for_another_subscription_disturbs_no_reader: Scenario::Replay,
 }
 
+#[tokio::test]
+async fn every_reader_gets_every_writers_staged_messages() {
+    Box::pin(run(Scenario::Plain, Diskless::On)).await;
+}
+
+#[tokio::test]
+async fn every_reader_gets_only_committed_messages_while_the_diskless_policy_flips() {
+    Box::pin(run(Scenario::Transactions, Diskless::Flipping)).await;
+}
+
 /// The outcome of a message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
@@ -92,9 +130,16 @@ enum Fate {
 }
 
 impl Scenario {
-    /// Each text or key names its writer.
-    fn messages(self, writer: Protocol, schema: Option<u32>) -> Vec<(Sent, Fate)> {
-        let says = |what: &str| Sent { schema, ..Sent::of(format!("{writer:?} {what}")) };
+    /// Each text or key names its writer. A typed text must be short, so its padding goes into a key.
+    fn messages(self, writer: Protocol, schema: Option<u32>, padding: usize) -> Vec<(Sent, Fate)> {
+        let says = |what: &str| {
+            let text = format!("{writer:?} {what}");
+            let padded = text.clone() + &".".repeat(padding);
+            match schema {
+                None => Sent::of(padded),
+                Some(_) => Sent { schema, key: (padding > 0).then_some(padded), ..Sent::of(text) },
+            }
+        };
         let keyed = |key: String, sent| Sent { key: Some(key), ..sent };
         let own = |key: &str, sent| keyed(format!("{writer:?} {key}"), sent);
         let ends = |commits, sent| Sent { commits: Some(commits), ..sent };
@@ -144,13 +189,52 @@ fn small_ledgers(settings: &mut Settings) {
     settings.managed.tick = Duration::from_millis(200);
 }
 
-async fn run(scenario: Scenario) {
-    let mut cluster = Cluster::start_as(small_ledgers).await;
-    let mut rows = Vec::from_iter(Protocol::ALL.iter().map(|creator| Row::new(scenario, *creator)));
-    join_all(rows.iter_mut().map(|row| row.step(&cluster, false))).await;
+/// Takes one step of all rows.
+async fn step_all(rows: &mut [Row], cluster: &Cluster, policy: Diskless, has_crashed: bool) {
+    let client = cluster.client().await;
+    let flip = async {
+        for is_on in [false, true].into_iter().cycle() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            set_diskless(&client, NAMESPACE, is_on).await;
+        }
+    };
+    tokio::select! {
+        _ = join_all(rows.iter_mut().map(|row| row.step(cluster, has_crashed))) => {}
+        () = flip, if policy == Diskless::Flipping => {}
+    }
+}
+
+/// The writers with acknowledged messages, by whether a staging object has one of theirs.
+async fn staged_writers(rows: &[Row], bucket: &Bucket) -> BTreeMap<Protocol, bool> {
+    let writers = BTreeSet::from_iter(rows.iter().flat_map(|row| &row.expected).map(|sent| sent.0));
+    let mut staged = BTreeMap::new();
+    for writer in writers {
+        staged.insert(writer, bucket.has_staged(&format!("{writer:?} ")).await);
+    }
+    staged
+}
+
+async fn run(scenario: Scenario, policy: Diskless) {
+    let bucket = Bucket::new();
+    let configure = |settings: &mut Settings| {
+        small_ledgers(settings);
+        if policy != Diskless::Off {
+            bucket.configure(settings);
+        }
+    };
+    let mut cluster = Cluster::start_as(configure).await;
+    let mut padding = 0;
+    if policy != Diskless::Off {
+        set_diskless(&cluster.client().await, NAMESPACE, true).await;
+        padding = PAYLOAD_BYTES_MIN;
+    }
+    let rows = Protocol::ALL.iter().map(|creator| Row::new(scenario, *creator, padding));
+    let mut rows = Vec::from_iter(rows);
+    step_all(&mut rows, &cluster, policy, false).await;
+    let staged = staged_writers(&rows, &bucket).await;
     cluster.kill().await;
-    cluster.start_broker(small_ledgers).await;
-    join_all(rows.iter_mut().map(|row| row.step(&cluster, true))).await;
+    cluster.start_broker(configure).await;
+    step_all(&mut rows, &cluster, policy, true).await;
 
     let failures: BTreeMap<_, _> = rows.into_iter().flat_map(|row| row.failures).collect();
     let names = |line: &str, cell: &str| {
@@ -165,6 +249,11 @@ async fn run(scenario: Scenario) {
         }
     }
     assert!(report.is_empty(), "scenario, creator, writer, reader:\n{}", report.join("\n"));
+    match policy {
+        Diskless::Off => {}
+        Diskless::On => assert!(staged.values().all(|is_staged| *is_staged), "{staged:?}"),
+        Diskless::Flipping => assert!(staged.values().any(|is_staged| *is_staged), "{staged:?}"),
+    }
 }
 
 /// The cells of one creator's topic.
@@ -173,6 +262,8 @@ struct Row {
     creator: Protocol,
     topic: &'static str,
     schema: Option<u32>,
+    /// The bytes that are added to each message.
+    padding: usize,
     /// The messages that every reader must get.
     expected: Vec<(Protocol, Sent)>,
     /// The number of markers; 0 until the topic is written.
@@ -182,10 +273,10 @@ struct Row {
 }
 
 impl Row {
-    fn new(scenario: Scenario, creator: Protocol) -> Self {
+    fn new(scenario: Scenario, creator: Protocol, padding: usize) -> Self {
         let topic = format!("{TOPIC}{}", creator as usize).leak();
         let (expected, failures) = (Vec::new(), BTreeMap::new());
-        Self { scenario, creator, topic, schema: None, expected, markers: 0, failures }
+        Self { scenario, creator, topic, schema: None, padding, expected, markers: 0, failures }
     }
 
     fn fail(&mut self, writer: Option<Protocol>, reader: Option<Protocol>, why: String) {
@@ -280,7 +371,7 @@ impl Row {
     }
 
     async fn write(&mut self, cluster: &Cluster, writer: Protocol) {
-        for (sent, fate) in self.scenario.messages(writer, self.schema) {
+        for (sent, fate) in self.scenario.messages(writer, self.schema, self.padding) {
             let written = caught(2 * TIMEOUT, writer.write(cluster, self.topic, &sent)).await;
             match written {
                 Ok(Ok(())) if fate == Fate::Hidden => {}
