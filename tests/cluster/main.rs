@@ -14,6 +14,7 @@ mod backups;
 mod balance;
 mod bank;
 mod crowd;
+mod diskless;
 #[path = "../conformance/driver.rs"]
 mod driver;
 mod failover;

@@ -23,6 +23,7 @@ use tonic::{Status, transport::Channel};
 use tonic_types::StatusExt;
 
 use crate::{
+    diskless::PADS,
     harness::{TIMEOUT, eventually},
     world::{self, World},
 };
@@ -243,7 +244,10 @@ pub(crate) fn batch(prev: u64, messages: &[Outgoing]) -> Batch {
         .collect();
     let delays = messages.iter().any(|message| message.deliver_at_ms > 0);
     let hash = |message: &Outgoing| key_hash(message.key.as_deref().unwrap_or_default());
-    let payload = RecordBatch { records }.encode_to_vec();
+    let payload = match PADS.get() {
+        true => padded(&records),
+        false => RecordBatch { records }.encode_to_vec(),
+    };
     let count = u32::try_from(messages.len()).expect("few");
     Batch {
         prev_sequence: prev,
@@ -265,6 +269,20 @@ pub(crate) fn batch(prev: u64, messages: &[Outgoing]) -> Batch {
         payload: payload.into(),
         ..Batch::default()
     }
+}
+
+/// An encoded `RecordBatch`. Each record that is too small to be staged gets a field that readers do not know, and skip.
+fn padded(records: &[Record]) -> Vec<u8> {
+    const PADDING: [u8; 256] = [0; 256];
+    let mut payload = Vec::new();
+    for record in records {
+        let mut encoded = record.encode_to_vec();
+        if encoded.len() < PADDING.len() {
+            prost::encoding::bytes::encode(1_000, &PADDING.to_vec(), &mut encoded);
+        }
+        prost::encoding::bytes::encode(1, &encoded, &mut payload);
+    }
+    payload
 }
 
 pub(crate) fn settings(kind: SubscriptionType) -> SubscriptionSettings {

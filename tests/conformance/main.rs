@@ -19,6 +19,7 @@
 mod amqp;
 mod client;
 mod consumer;
+mod diskless;
 mod driver;
 mod guarantees;
 mod http;

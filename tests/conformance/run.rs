@@ -5,7 +5,10 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 use futures::{StreamExt, stream};
 use tokio::{runtime::Builder, task::LocalSet};
 
-use crate::world::{Setup, Shape, World};
+use crate::{
+    diskless::{PADS, Store},
+    world::{Setup, Shape, World},
+};
 
 /// The scenario of a row; it panics if the promise does not hold.
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
@@ -44,14 +47,24 @@ pub(crate) async fn all_rows(shape: Shape, rows: Vec<Row>) {
     let failed: Vec<&str> = rows
         .iter()
         .zip(&results)
-        .filter(|(_, passed)| !**passed)
+        .filter(|(_, outcome)| !outcome.passed)
         .map(|(row, _)| row.name)
         .collect();
     eprintln!("{shape:?}: {} rows passed of {}", rows.len() - failed.len(), rows.len());
     assert!(failed.is_empty(), "{} of {} rows failed: {failed:#?}", failed.len(), rows.len());
+    // A few rows publish nothing that is large enough.
+    let staged = Vec::from_iter(results.iter().filter_map(|outcome| outcome.staged));
+    let without = staged.iter().filter(|objects| **objects == 0).count();
+    assert!(2 * without <= staged.len(), "staging objects, by row: {staged:?}");
 }
 
-async fn run(shape: Shape, rows: &[Row]) -> Vec<bool> {
+struct Outcome {
+    passed: bool,
+    /// With diskless topics: the number of staging objects that the row's processes have written.
+    staged: Option<usize>,
+}
+
+async fn run(shape: Shape, rows: &[Row]) -> Vec<Outcome> {
     let calm = async {
         let mut results = Vec::new();
         if let Some(first) = rows.iter().find(|row| !row.harm) {
@@ -61,7 +74,10 @@ async fn run(shape: Shape, rows: &[Row]) -> Vec<bool> {
                 let world = Arc::clone(&world);
                 async move { (at, one(row, world).await) }
             });
-            results = stream::iter(running).buffer_unordered(CALM_AT_A_TIME).collect().await;
+            let ended: Vec<_> =
+                stream::iter(running).buffer_unordered(CALM_AT_A_TIME).collect().await;
+            let staged = world.store.as_ref().map(Store::staged);
+            results.extend(ended.into_iter().map(|(at, passed)| (at, Outcome { passed, staged })));
         }
         results
     };
@@ -69,16 +85,17 @@ async fn run(shape: Shape, rows: &[Row]) -> Vec<bool> {
         let of_harm = rows.iter().enumerate().filter(|(_, row)| row.harm);
         let running = of_harm.map(|(at, row)| async move {
             let world = Arc::new(World::start(shape, row.setup).await);
-            (at, one(row, world).await)
+            let passed = one(row, Arc::clone(&world)).await;
+            (at, Outcome { passed, staged: world.store.as_ref().map(Store::staged) })
         });
         let at_a_time = if shape == Shape::Cluster { 1 } else { HARM_AT_A_TIME };
         stream::iter(running).buffer_unordered(at_a_time).collect::<Vec<_>>().await
     };
     let (calm, harm) =
         if shape == Shape::Cluster { (calm.await, harm.await) } else { futures::join!(calm, harm) };
-    let mut results: Vec<(usize, bool)> = calm.into_iter().chain(harm).collect();
-    results.sort_unstable();
-    results.into_iter().map(|(_, passed)| passed).collect()
+    let mut results: Vec<(usize, Outcome)> = calm.into_iter().chain(harm).collect();
+    results.sort_unstable_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
 /// Whether a row passes. It has a thread and a runtime of its own, so everything that it leaves behind ends with it.
@@ -86,6 +103,7 @@ async fn one(row: &Row, world: Arc<World>) -> bool {
     let began = tokio::time::Instant::now();
     let (name, work) = (row.name.to_owned(), row.run);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
+        PADS.set(world.store.is_some());
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let in_time = async { tokio::time::timeout(ROW_TIME_MAX, work(world)).await.is_ok() };
         LocalSet::new().block_on(&runtime, in_time)

@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 
 use crate::{
     client::{Client, retrying},
+    diskless::{Policy, Store},
     harness::{
         Addressing, Cluster, ClusterSpec, Listeners, Standalone, TIMEOUT, eventually, geminga,
     },
@@ -29,7 +30,7 @@ pub(crate) enum Shape {
     Cluster,
 }
 
-/// The processes' setup for clients of other protocols.
+/// The processes' setup for clients of other protocols, and for diskless topics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Setup {
     /// None: no listener.
@@ -38,6 +39,8 @@ pub(crate) struct Setup {
     pub(crate) has_amqp: bool,
     /// After which an idle group expires; none: the default.
     pub(crate) expires_ms: Option<u64>,
+    /// None: no object store.
+    pub(crate) diskless: Option<Policy>,
 }
 
 /// Running processes of one shape.
@@ -51,13 +54,17 @@ pub(crate) struct World {
     pub(crate) amqp_seeds: Vec<String>,
     /// Of a standalone; a cluster has its own.
     listeners: Option<Listeners>,
+    pub(crate) store: Option<Store>,
 }
 
 impl World {
     /// Starts the processes and waits until they answer.
     pub(crate) async fn start(shape: Shape, setup: Setup) -> Self {
-        let Setup { kafka, pulsar, has_amqp, expires_ms } = setup;
-        let settings = Vec::from_iter(expires_ms.map(|ms| ("kafka-expires-ms", ms.to_string())));
+        let Setup { kafka, pulsar, has_amqp, expires_ms, diskless } = setup;
+        let mut store = diskless.map(Store::new);
+        let mut settings =
+            Vec::from_iter(expires_ms.map(|ms| ("kafka-expires-ms", ms.to_string())));
+        settings.extend(store.iter().flat_map(Store::settings));
         let (mut standalone, mut cluster, mut own) = (None, None, None);
         let seeds =
             |listeners: &Listeners| ["kafka", "pulsar", "amqp"].map(|name| listeners.seeds(name));
@@ -71,8 +78,13 @@ impl World {
                 seeds(listeners)
             }
             Shape::Cluster => {
-                let spec =
-                    ClusterSpec { settings, kafka, pulsar, has_amqp, ..ClusterSpec::default() };
+                let spec = ClusterSpec {
+                    broker_settings: settings,
+                    kafka,
+                    pulsar,
+                    has_amqp,
+                    ..ClusterSpec::default()
+                };
                 let started = cluster.insert(RwLock::new(Cluster::start(spec).await));
                 seeds(&started.get_mut().listeners)
             }
@@ -85,9 +97,13 @@ impl World {
             pulsar_seeds,
             amqp_seeds,
             listeners: own,
+            store: None,
         };
         world.answers().await;
-        world
+        if let Some(store) = &mut store {
+            store.begin(&world).await;
+        }
+        Self { store, ..world }
     }
 
     pub(crate) fn shape(&self) -> Shape {

@@ -3,6 +3,7 @@
 mod applications;
 mod book;
 mod clients;
+mod diskless;
 mod regions;
 
 use std::{process::Stdio, time::Duration};

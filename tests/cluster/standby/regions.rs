@@ -41,15 +41,29 @@ pub(super) struct Region {
 impl Region {
     /// East and west, without mirrors. Each has a CA of its own.
     pub(super) async fn start_both(brokers: usize, log_level: &str) -> (Self, Self) {
+        Self::start_both_with(brokers, log_level, |_, _| {}).await
+    }
+
+    /// As [`Self::start_both`]. `change` gets each cluster's name.
+    pub(super) async fn start_both_with(
+        brokers: usize,
+        log_level: &str,
+        change: impl Fn(&str, &mut ClusterSpec),
+    ) -> (Self, Self) {
         let [east, west] =
-            ["east", "west"].map(|name| Box::pin(Self::start(name, brokers, log_level)));
+            ["east", "west"].map(|name| Box::pin(Self::start(name, brokers, log_level, &change)));
         let (mut east, mut west) = join(east, west).await;
         east.secrets.append(&mut west.secrets);
         west.secrets.clone_from(&east.secrets);
         (east, west)
     }
 
-    async fn start(name: &'static str, brokers: usize, log_level: &str) -> Self {
+    async fn start(
+        name: &'static str,
+        brokers: usize,
+        log_level: &str,
+        change: &impl Fn(&str, &mut ClusterSpec),
+    ) -> Self {
         let access = Access::new();
         let certificate = |role: &str| {
             vec![
@@ -57,7 +71,7 @@ impl Region {
                 ("tls-key-file", access.path(&format!("{role}.key"))),
             ]
         };
-        let spec = ClusterSpec {
+        let mut spec = ClusterSpec {
             bookies: vec![
                 BookieSpec { settings: certificate("bookie"), ..BookieSpec::default() };
                 3
@@ -79,6 +93,7 @@ impl Region {
             has_remoting: true,
             ..ClusterSpec::default()
         };
+        change(name, &mut spec);
         let mut cluster = Cluster::start_direct(spec).await;
         for number in 1..brokers {
             cluster.add_broker(&format!("broker-{number}")).await;

@@ -148,8 +148,13 @@ pub(crate) fn native() -> Vec<Row> {
     }
 }
 
-const OWNERS: Setup =
-    Setup { kafka: Some(Addressing::Owners), pulsar: None, has_amqp: false, expires_ms: None };
+const OWNERS: Setup = Setup {
+    kafka: Some(Addressing::Owners),
+    pulsar: None,
+    has_amqp: false,
+    expires_ms: None,
+    diskless: None,
+};
 const FRONT: Setup = Setup { kafka: Some(Addressing::Front), ..OWNERS };
 const EXPIRING: Setup = Setup { expires_ms: Some(kafka::keeping::EXPIRES_MS), ..OWNERS };
 

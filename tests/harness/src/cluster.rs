@@ -19,6 +19,8 @@ pub struct ClusterSpec {
     pub etcd_members: usize,
     pub bookies: Vec<BookieSpec>,
     pub brokers: usize,
+    /// Whether the brokers are in the zones a, b and c, in turn.
+    pub has_zones: bool,
     /// Settings of every process, as flags without their dashes.
     pub settings: Vec<(&'static str, String)>,
     /// Further settings of the brokers alone.
@@ -41,6 +43,7 @@ impl Default for ClusterSpec {
             etcd_members: 1,
             bookies: vec![BookieSpec::default(); 3],
             brokers: 2,
+            has_zones: false,
             settings: Vec::new(),
             broker_settings: Vec::new(),
             environment: Vec::new(),
@@ -85,6 +88,7 @@ pub struct Cluster {
     directory: TempDir,
     /// Whether the members go round their proxies.
     direct: bool,
+    has_zones: bool,
     /// None if all members are on loopback.
     network: Option<Network>,
     pub listeners: Listeners,
@@ -108,6 +112,7 @@ impl Cluster {
             etcd_members: ZONES.len(),
             bookies: ZONES.map(|zone| BookieSpec { zone, ..BookieSpec::default() }).into(),
             brokers: ZONES.len(),
+            has_zones: true,
             kafka: Some(Addressing::Owners),
             ..ClusterSpec::default()
         };
@@ -127,6 +132,7 @@ impl Cluster {
             environment: spec.environment.clone(),
             directory,
             direct,
+            has_zones: spec.has_zones,
             network,
             listeners: Listeners::new(spec.kafka, spec.pulsar, spec.has_amqp).await,
         };
@@ -188,7 +194,7 @@ impl Cluster {
         command.extend(self.settings_for("bookie-").map(|(k, v)| flag(k, v)));
         command.extend(self.broker_settings.iter().map(|(k, v)| flag(k, v)));
         command.extend(self.listeners.add_on(host));
-        if self.network.is_some() {
+        if self.has_zones {
             command.push(flag("broker-zone", ZONES[self.brokers().len() % ZONES.len()]));
         }
         let data = self.directory.path().join(id);
@@ -345,6 +351,7 @@ impl Cluster {
     /// Runs a client command to its end.
     pub async fn cli_output(&self, args: &[&str]) -> std::process::Output {
         let mut command = geminga();
+        command.envs(self.environment.iter().cloned());
         command.env("GEMINGA_SERVER", self.servers()).args(["-o", "json"]).args(args);
         tokio::task::spawn_blocking(move || command.output().expect("the binary runs"))
             .await

@@ -9,6 +9,7 @@ mod access;
 mod balancer;
 mod cgroup;
 mod cluster;
+pub mod diskless;
 mod etcd;
 pub mod history;
 mod listeners;

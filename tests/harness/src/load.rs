@@ -21,7 +21,7 @@ const PRODUCERS: usize = 3;
 /// Pause between two messages of a producer.
 const INTERVAL: Duration = Duration::from_millis(4);
 const KEYS: u64 = 8;
-/// Bytes of a message.
+/// Bytes of a message, unless a test chooses them.
 const LENGTH: usize = 200;
 /// Messages of a producer in flight.
 const IN_FLIGHT: usize = 256;
@@ -31,6 +31,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// A running load.
 pub struct Load {
     topic: String,
+    length: usize,
     /// Kept for its connections, which producers and consumer use.
     _client: Client,
     stop: Arc<AtomicBool>,
@@ -78,6 +79,17 @@ impl Load {
         segments: u32,
         interval: Duration,
     ) -> Self {
+        Self::with_size(client, topic, segments, interval, LENGTH).await
+    }
+
+    /// As [`Self::with_interval`], with messages of so many bytes.
+    pub async fn with_size(
+        client: Client,
+        topic: &str,
+        segments: u32,
+        interval: Duration,
+        length: usize,
+    ) -> Self {
         let name = geminga_client::topic_name(topic).expect("a name");
         retrying("create the topic", async || client.admin().create_topic(&name, segments).await)
             .await;
@@ -96,7 +108,7 @@ impl Load {
             let work = produce(
                 made,
                 producer,
-                interval,
+                (interval, length),
                 Arc::clone(&history),
                 Arc::clone(&acknowledged),
                 Arc::clone(&pause),
@@ -106,6 +118,7 @@ impl Load {
         }
         let load = Self {
             topic: topic.to_owned(),
+            length,
             _client: client,
             stop,
             acknowledged,
@@ -173,6 +186,11 @@ impl Load {
 
     /// As [`Self::finish`], by this client.
     pub async fn finish_by(self, client: Client) -> usize {
+        self.finish_around(client, async {}).await
+    }
+
+    /// As [`Self::finish_by`], and awaits `between` before it reads the topic once more.
+    pub async fn finish_around(self, client: Client, between: impl Future<Output = ()>) -> usize {
         self.stop.store(true, Ordering::SeqCst);
         for producer in self.producers {
             tokio::time::timeout(MESSAGE_TIMEOUT + TIMEOUT, producer)
@@ -194,7 +212,8 @@ impl Load {
         self.consumer.abort();
         let _ = self.consumer.await;
         let history = self.history.lock().expect("no panic").clone();
-        assert_sound(&history, "as consumed");
+        assert_sound(&history, self.length, "as consumed");
+        between.await;
 
         let again = Arc::new(Mutex::new(History {
             outcomes: history.outcomes.clone(),
@@ -215,13 +234,13 @@ impl Load {
         .await;
         reader.abort();
         let _ = reader.await;
-        assert_sound(&again.lock().expect("no panic"), "as read again from the start");
+        assert_sound(&again.lock().expect("no panic"), self.length, "as read again from the start");
         expected
     }
 }
 
-fn assert_sound(history: &History, when: &str) {
-    let wrong = history.violations(LENGTH);
+fn assert_sound(history: &History, length: usize, when: &str) {
+    let wrong = history.violations(length);
     let shown: Vec<&String> = wrong.iter().take(20).collect();
     assert!(
         wrong.is_empty(),
@@ -292,7 +311,7 @@ async fn consume(
 async fn produce(
     made: geminga_client::Producer,
     producer: usize,
-    interval: Duration,
+    (interval, length): (Duration, usize),
     history: Arc<Mutex<History>>,
     acknowledged: Arc<AtomicU64>,
     pause: Arc<Mutex<Pause>>,
@@ -319,7 +338,7 @@ async fn produce(
             _ = ticks.tick(), if !stopping && pending.len() < IN_FLIGHT => {
                 let sent = Sent { producer, number };
                 number += 1;
-                let message = Message::new(value_of(&sent, LENGTH)).with_key(key_of(&sent, KEYS));
+                let message = Message::new(value_of(&sent, length)).with_key(key_of(&sent, KEYS));
                 match made.send(message).await {
                     Ok(receipt) => pending.push_back(async move {
                         let outcome = match receipt.await {

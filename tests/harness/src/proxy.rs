@@ -1,4 +1,4 @@
-//! A userspace TCP proxy: a network path that a test can delay, cut, freeze and restore.
+//! A userspace TCP proxy: a network path that a test can delay, cut, refuse and restore.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -24,6 +24,8 @@ enum Mode {
     Pass,
     /// Nothing goes through, and nothing is refused: a partition.
     Silent,
+    /// Every connection is closed at once.
+    Refusing,
 }
 
 /// One path to one address.
@@ -64,6 +66,11 @@ impl Proxy {
         self.mode.send_replace(Mode::Silent);
     }
 
+    /// From now on every connection is closed, as by a server that fails.
+    pub fn refuse(&self) {
+        self.mode.send_replace(Mode::Refusing);
+    }
+
     /// New connections pass again; those that were silent are closed.
     pub fn mend(&self) {
         self.mode.send_replace(Mode::Pass);
@@ -88,12 +95,12 @@ async fn forward(
         let _ = (inbound.set_nodelay(true), outbound.set_nodelay(true));
         tokio::select! {
             _ = pass(&mut inbound, &mut outbound, delay) => return,
-            _ = mode.wait_for(|mode| *mode == Mode::Silent) => {}
+            _ = mode.wait_for(|mode| *mode != Mode::Pass) => {}
         }
-        let _held_till_the_path_is_mended = mode.wait_for(|mode| *mode == Mode::Pass).await;
+        let _held_till_the_path_is_mended = mode.wait_for(|mode| *mode != Mode::Silent).await;
         return;
     }
-    let _held_till_the_path_is_mended = mode.wait_for(|mode| *mode == Mode::Pass).await;
+    let _held_till_the_path_is_mended = mode.wait_for(|mode| *mode != Mode::Silent).await;
 }
 
 async fn pass(one: &mut TcpStream, other: &mut TcpStream, delay: Duration) -> io::Result<()> {
