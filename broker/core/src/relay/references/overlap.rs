@@ -41,7 +41,7 @@ pub(super) fn in_order<T, F: PayloadCarrier, C: Send + 'static>(
         loop {
             if let Some((bytes, waiting)) = uncharged.take() {
                 let fits = queued_bytes + bytes <= bytes_max && queue.len() < FRAMES_MAX;
-                let charged = if fits { charge(bytes) } else { None };
+                let charged = if fits || queue.is_empty() { charge(bytes) } else { None };
                 if charged.is_some() || queue.is_empty() {
                     queued_bytes += bytes;
                     queue.push_back(waiting.map(move |frame| (frame, bytes, charged)).boxed());
