@@ -294,6 +294,8 @@ fn is_urgent(key: &Key) -> bool {
         | K::SegmentList(_)
         | K::JournalMark(_)
         | K::UnderReplicated(_)
+        | K::StagingState
+        | K::StagingPin(_)
         | K::SettledLimbo(_) => false,
         // These end with their processes or their generation.
         K::Available(_)
