@@ -371,3 +371,19 @@ async fn a_ledger_with_references_closes_by_their_bytes_and_once_by_age_when_idl
     pass(7_200.0).await;
     assert_eq!((totals().await.len(), staging.with(|it| it.pins.len())), (3, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_consolidated_ledger_that_a_restore_finds_on_bookies_is_read_from_its_upload() {
+    let ((world, _cold), staging) = (cold_world().await, FakeStaging::new());
+    let backup = world.backup().await;
+    let mut owner = Owner::new(&world, &staging).await;
+    owner.store(3).await;
+    pass(900.0).await;
+    assert_eq!(world.list().await.data[0].stage(), Some(Stage::LedgerDeleted));
+    staging.with(|it| it.objects.clear());
+    owner.node.kill();
+    let world = world.restored(&backup).await;
+    bring_back(&world, &[]).await.expect("salvaged");
+    assert_eq!(world.list().await.data[0].stage(), Some(Stage::Uploaded));
+    Owner::with(&world, &staging, |config| config.generation = 1).await.check_log(3).await;
+}
