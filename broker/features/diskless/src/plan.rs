@@ -85,7 +85,8 @@ impl GetPlanner {
             match gets.last_mut() {
                 Some(last)
                     if block.start <= last.block.end + GAP_BYTES_MAX
-                        && block.end - last.block.start <= self.get_bytes_max =>
+                        && block.end.max(last.block.end) - last.block.start
+                            <= self.get_bytes_max =>
                 {
                     last.block.end = last.block.end.max(block.end);
                     last.references.push(*reference);
