@@ -139,7 +139,8 @@ async fn reassign_topic(
     let nodes = client.kafka.nodes(session);
     let (brokers, zones): (Vec<i32>, _) =
         (nodes.iter().map(|node| node.node_id).collect(), zones(&nodes));
-    let replicas = |id| of(client, &topic, id, (&nodes[..], &zones)).1;
+    let home = client.kafka.brokers.zone_for(&topic, "");
+    let replicas = |id| of(client, &topic, id, (&nodes[..], &zones), home).1;
     let mut changes = Counts::new();
     let check = |one: &ReassignablePartition| -> Result<(), Failure> {
         let id = topic.segment(one.partition_index.cast_unsigned())?;
