@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::harness::{
     BookieSpec, Cluster, ClusterSpec, Load, Proxy, S3, TIMEOUT, client,
-    diskless::{FALLBACKS, all_are_collected, quick_settings, stages_payloads},
+    diskless::{FALLBACKS, all_are_collected, quick_cluster_settings, stages_payloads},
     eventually, eventually_ok,
 };
 
@@ -43,7 +43,7 @@ impl Bucket {
     }
 
     pub(crate) fn configure(&self, spec: &mut ClusterSpec) {
-        spec.broker_settings.extend(quick_settings());
+        spec.broker_settings.extend(quick_cluster_settings());
         spec.broker_settings.push(("tier-url", URL.to_owned()));
         spec.environment = self.s3.environment();
     }
@@ -126,7 +126,8 @@ async fn every_receipt_holds_through_kills_and_a_frozen_broker_and_no_staging_ob
 async fn a_store_that_fails_or_hangs_stops_no_publisher_and_no_staging_object_is_left() {
     let bucket = Bucket::start().await;
     let (cluster, load) = Box::pin(start(&bucket)).await;
-    for (fault, cause) in [("fails", Proxy::refuse as fn(&Proxy)), ("hangs", Proxy::cut)] {
+    let causes: [fn(&Proxy); 2] = [Proxy::refuse, Proxy::cut];
+    for (fault, cause) in ["fails", "hangs"].into_iter().zip(causes) {
         let fallbacks = cluster.sum_of_brokers(FALLBACKS).await;
         cause(&bucket.path);
         let before = load.acknowledged();
@@ -152,7 +153,7 @@ async fn every_receipt_holds_through_a_restore_and_no_staging_object_is_left() {
         (newest["topics"] == 1 && newest["subscriptions"] == 1).then_some(())
     })
     .await;
-    // The new owners' ledgers, with their pins, are newer than that backup.
+    // Ledgers roll all the time, so some of them and their pins are newer than any backup.
     cluster.kill("broker-1");
     goes_on_diskless(&bucket, &load, "other brokers have taken over").await;
     start_again(&mut cluster, "broker-1").await;

@@ -20,7 +20,7 @@ use tokio::{
 use crate::{
     amqp,
     client::Client,
-    harness::diskless::{quick_settings, staging_objects},
+    harness::diskless::{quick_cluster_settings, quick_settings, staging_objects},
     kafka, pulsar, rows,
     run::{self, Row},
     world::{Shape, World},
@@ -55,9 +55,13 @@ impl Store {
         Self { policy, directory, seen: Arc::default(), task: None }
     }
 
-    pub(crate) fn settings(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn settings(&self, shape: Shape) -> Vec<(&'static str, String)> {
         let url = format!("file://{}", self.directory.path().display());
-        [quick_settings(), vec![("tier-url", url)]].concat()
+        let quick = match shape {
+            Shape::Standalone => quick_settings(),
+            Shape::Cluster => quick_cluster_settings(),
+        };
+        [quick, vec![("tier-url", url)]].concat()
     }
 
     /// Turns the policy on, and from then on flips it if the run says so.

@@ -64,7 +64,7 @@ impl World {
         let mut store = diskless.map(Store::new);
         let mut settings =
             Vec::from_iter(expires_ms.map(|ms| ("kafka-expires-ms", ms.to_string())));
-        settings.extend(store.iter().flat_map(Store::settings));
+        settings.extend(store.iter().flat_map(|store| store.settings(shape)));
         let (mut standalone, mut cluster, mut own) = (None, None, None);
         let seeds =
             |listeners: &Listeners| ["kafka", "pulsar", "amqp"].map(|name| listeners.seeds(name));

@@ -20,6 +20,11 @@ pub fn quick_settings() -> Vec<(&'static str, String)> {
     settings.map(|(key, value)| (key, value.to_owned())).into()
 }
 
+/// The same for a cluster, which keeps a ledger's staging objects until a backup has its deletion (DL4).
+pub fn quick_cluster_settings() -> Vec<(&'static str, String)> {
+    [quick_settings(), vec![("backup-interval-ms", "3000".to_owned())]].concat()
+}
+
 /// The staging objects of all clusters whose object store has its files below this directory.
 pub fn staging_objects(directory: &Path) -> Vec<PathBuf> {
     let (mut folders, mut objects) = (vec![directory.to_owned()], Vec::new());
