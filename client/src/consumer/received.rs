@@ -98,24 +98,24 @@ pub(super) struct Settler {
 
 impl Settler {
     pub(super) fn ask(&self, ask: Ask) -> Settling {
-        let settles = !matches!(ask, Ask::Extend(_));
-        if let Some(watched) = &self.watched {
-            watched.on_ask(&ask);
-        }
-        let settling = self.handover.ask(self.offset, self.delivery, ask);
-        if settles {
-            self.end_work();
-        }
-        settling
+        self.hand_over(ask, |ask| self.handover.ask(self.offset, self.delivery, ask))
     }
 
     /// Settles the message for a pool that has no use for the answer.
     pub(super) fn tell(&self, ask: Ask) {
+        self.hand_over(ask, |ask| self.handover.tell(self.offset, self.delivery, ask));
+    }
+
+    fn hand_over<T>(&self, ask: Ask, send: impl FnOnce(Ask) -> T) -> T {
+        let settles = !matches!(ask, Ask::Extend(_));
         if let Some(watched) = &self.watched {
             watched.on_ask(&ask);
         }
-        self.handover.tell(self.offset, self.delivery, ask);
-        self.end_work();
+        let sent = send(ask);
+        if settles {
+            self.end_work();
+        }
+        sent
     }
 
     pub(super) fn end_work(&self) {

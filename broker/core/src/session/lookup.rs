@@ -267,7 +267,7 @@ impl Session {
     /// PERMISSION_DENIED, TOPIC_NOT_FOUND, NAMESPACE_NOT_FOUND, TENANT_NOT_FOUND.
     pub async fn lookup(&self, name: &TopicName, highest: u32) -> Result<Topic, Refusal> {
         self.check_lookup(name)?;
-        self.shared.find_topic(self, name, highest).await
+        self.shared.find_topic(self, name, highest).await.map(Arc::unwrap_or_clone)
     }
 
     pub fn check_lookup(&self, name: &TopicName) -> Result<(), Refusal> {
@@ -419,12 +419,13 @@ impl BrokerContext {
         session: &Session,
         name: &TopicName,
         highest: u32,
-    ) -> Result<Topic, Refusal> {
+    ) -> Result<Arc<Topic>, Refusal> {
         let cached = self.metadata_cache.topic_named(name);
-        match cached.filter(|topic| (highest as usize) < topic.segments.len()) {
-            Some(topic) => Ok(Arc::unwrap_or_clone(topic)),
-            None => lifecycle::topic_for(&session.shared, &session.connection, name, false).await,
+        if let Some(topic) = cached.filter(|topic| (highest as usize) < topic.segments.len()) {
+            return Ok(topic);
         }
+        let stored = lifecycle::topic_for(&session.shared, &session.connection, name, false);
+        Box::pin(stored).await.map(Arc::new)
     }
 
     /// The addresses to which [`Self::route`] would relay for these bundles of a topic without a wait.

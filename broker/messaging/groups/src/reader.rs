@@ -162,10 +162,7 @@ impl ConsumerGroups {
         highest: u32,
     ) -> Result<ReadableTopic<'a>, Refusal> {
         session.counted(self.check_read(session, name))?;
-        let topic = match self.core.metadata_cache.topic_named(name) {
-            Some(cached) if (highest as usize) < cached.segments.len() => cached,
-            _ => Arc::new(session.counted(self.core.find_topic(session, name, highest).await)?),
-        };
+        let topic = session.counted(self.core.find_topic(session, name, highest).await)?;
         Ok(ReadableTopic { groups: self, session, topic })
     }
 

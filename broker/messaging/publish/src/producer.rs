@@ -118,12 +118,7 @@ impl Publishing {
     ) -> Result<TopicPublisher<'a>, Refusal> {
         let request = PublishRequest { topic: name.full_text(), ..PublishRequest::default() };
         session.counted(self.core.check(&session.connection, &request))?;
-        let topic = match self.core.metadata_cache.topic_named(name) {
-            Some(cached) if (highest as usize) < cached.segments.len() => cached,
-            _ => Arc::new(
-                session.counted(Box::pin(self.core.find_topic(session, name, highest)).await)?,
-            ),
-        };
+        let topic = session.counted(self.core.find_topic(session, name, highest).await)?;
         default_retention::note_use_by(&self.core, &session.connection, &topic).await;
         Ok(self.authorized_publisher(session, topic, None))
     }

@@ -120,11 +120,10 @@ impl ConsumerGroups {
             session.counted(shared.check(&session.connection, &pull))?;
         }
         session.counted(shared.count_connection(&session.connection, name.namespace().tenant()))?;
-        let topic = match shared.metadata_cache.topic_named(name) {
-            None if is_retry => return Ok(None),
-            Some(topic) if (segment as usize) < topic.segments.len() => topic,
-            _ => Arc::new(session.counted(self.core.find_topic(session, name, segment).await)?),
-        };
+        if is_retry && shared.metadata_cache.topic_named(name).is_none() {
+            return Ok(None);
+        }
+        let topic = session.counted(shared.find_topic(session, name, segment).await)?;
         let subscription = shared.metadata_cache.subscription(topic.id, group);
         let subscription = subscription.filter(|found| found.state == State::Ready);
         if is_retry && subscription.is_none() {
