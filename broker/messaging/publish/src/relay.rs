@@ -138,17 +138,18 @@ pub struct PendingRelay {
 }
 
 impl RelayStream {
+    #[boxed]
     async fn open(
         shared: &SharedContext,
         session: &Session,
-        OwningBroker { segment, address }: &OwningBroker,
+        to: &OwningBroker,
         owner: OwnerWatch,
     ) -> Result<Self, Refusal> {
-        let connection = &session.connection;
+        let (connection, OwningBroker { segment, address }) = (&session.connection, to);
         let (batches, mut queued) = mpsc::channel(1);
         let queued = stream::poll_fn(move |context| queued.poll_recv(context));
         let agreement = ReferenceAgreement::new(shared, segment.topic);
-        let staged = agreement.stage_batches(Arc::clone(shared), queued).boxed();
+        let staged = agreement.stage_batches(Arc::clone(shared), queued);
         let request = agreement.mark(relayed(shared, staged, connection));
         let opened = shared.peers.kafka(address, &connection.tenant()).await?.append(request).await;
         let receipts = opened.map_err(|status| shared.peers.failed(address, &status))?.into_inner();
