@@ -72,7 +72,7 @@ pub(super) async fn send(client: &mut Client, run: &Run) {
     let request = SendRequest { topic: full_name(INPUT), messages, ..SendRequest::default() };
     let Ok(sent) = ask!(client, MessagesClient.send(request)).await else { return };
     for receipt in sent.receipts.iter().filter(|receipt| receipt.reason.is_empty()) {
-        let at = (receipt.segment, receipt.offset);
+        let at = (receipt.segment, receipt.offset.expect("only a duplicate lacks its offset"));
         client.scene.history.note(format!("message {number} is stored at {at:?}"));
         let verdict = run.checks().acknowledged(at, number);
         judge(&client.scene, verdict);
