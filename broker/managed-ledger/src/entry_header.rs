@@ -237,7 +237,7 @@ pub(crate) fn decode_stored(entry: &Payload) -> Result<(EntryHeader, Body), Head
 
 #[cfg(test)]
 mod tests {
-    use geminga_proto::storage::v1::entry_header::Staged;
+    use geminga_proto::{ids::TopicId, storage::v1::entry_header::Staged};
     use proptest::prelude::*;
 
     use super::*;
@@ -256,7 +256,7 @@ mod tests {
             let (payload, plain) = (Bytes::from(payload), EntryHeader { count, ..EntryHeader::default() });
             let header = EntryHeader { staged: Some(Staged { bytes: 9, references: 1 }), ..plain.clone() };
             let (object, length) = (ObjectId { generation: 1, time_ms: 2, nonce: 3 }, payload.len() as u32);
-            let reference = Reference { object, object_bytes: length, offset: 0, length, crc32c: 4 };
+            let reference = Reference { object, object_bytes: length, offset: 0, length, crc32c: 4, topic: TopicId(5) };
             let entry = encode_reference(&mut BytesMut::new(), &header, &reference);
             prop_assert_eq!(decode(&entry), Err(HeaderError::Reference));
             prop_assert_eq!(resolved(&entry, None), Err(HeaderError::Reference));

@@ -5,7 +5,7 @@ use std::{any::Any, fmt::Debug, ops::Range, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
-use geminga_proto::ids::{LedgerId, SegmentId};
+use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
 
 /// The folder of all staging objects in the cluster's object store.
 pub const FOLDER: &str = "staging";
@@ -33,11 +33,13 @@ pub struct Reference {
     pub offset: u32,
     pub length: u32,
     pub crc32c: u32,
+    /// The topic for which the payload was staged.
+    pub topic: TopicId,
 }
 
 impl Reference {
     /// The size of the encoded form: the fields in their order, little-endian.
-    pub const BYTES: usize = 40;
+    pub const BYTES: usize = 48;
 
     #[must_use]
     pub fn encode(&self) -> [u8; Self::BYTES] {
@@ -47,6 +49,7 @@ impl Reference {
         [generation, time_ms, nonce].into_iter().for_each(|field| rest.put_u64_le(field));
         let fields = [self.object_bytes, self.offset, self.length, self.crc32c];
         fields.into_iter().for_each(|field| rest.put_u32_le(field));
+        rest.put_u64_le(self.topic.0);
         encoded
     }
 
@@ -59,7 +62,8 @@ impl Reference {
         let [generation, time_ms, nonce] = [(); 3].map(|()| encoded.get_u64_le());
         let [object_bytes, offset, length, crc32c] = [(); 4].map(|()| encoded.get_u32_le());
         let object = ObjectId { generation, time_ms, nonce };
-        let reference = Self { object, object_bytes, offset, length, crc32c };
+        let topic = TopicId(encoded.get_u64_le());
+        let reference = Self { object, object_bytes, offset, length, crc32c, topic };
         (reference.range().end <= object_bytes.into()).then_some(reference)
     }
 
@@ -97,8 +101,9 @@ pub trait Staging: Any + Debug + Send + Sync {
     /// then goes to the bookies.
     fn stage(&self, segment: SegmentId, payload: Bytes) -> BoxFuture<'static, Option<Reference>>;
 
-    /// The newest reference to exactly these bytes among those that this broker has in memory.
-    fn find(&self, payload: &[u8]) -> Option<Reference>;
+    /// The newest reference to exactly these bytes among those of this topic that this broker has in memory. A hit makes a publish
+    /// faster, so one in another topic would tell its publisher what others have sent.
+    fn find(&self, topic: TopicId, payload: &[u8]) -> Option<Reference>;
 
     /// The payloads in the order of the references, each checked against its checksum. No payload holds memory beyond its own
     /// bytes. It ends in bounded time.
@@ -123,10 +128,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_reference_decodes_only_if_it_lies_within_its_object(id: [u64; 3], fields: [u32; 4]) {
-            let ([generation, time_ms, nonce], [object_bytes, offset, length, crc32c]) = (id, fields);
+        fn a_reference_decodes_only_if_it_lies_within_its_object(id: [u64; 4], fields: [u32; 4]) {
+            let ([generation, time_ms, nonce, topic], [object_bytes, offset, length, crc32c]) = (id, fields);
             let object = ObjectId { generation, time_ms, nonce };
-            let reference = Reference { object, object_bytes, offset, length, crc32c };
+            let reference = Reference { object, object_bytes, offset, length, crc32c, topic: TopicId(topic) };
             let fits = offset.checked_add(length).is_some_and(|end| end <= object_bytes);
             prop_assert_eq!(Reference::decode(&reference.encode()), fits.then_some(reference));
             prop_assert_eq!(Reference::decode(&reference.encode()[1..]), None);

@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use geminga_base::config::MemoryAlarm;
 use geminga_managed_ledger::staging::{ObjectId, Reference};
+use geminga_proto::ids::TopicId;
 use geminga_runtime::tasks::Tasks;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -29,7 +30,7 @@ const KEPT_FOR_PEERS: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The charge for a block's own entries, and for those of each payload that can be found.
 const BLOCK_BYTES: u64 = 384;
-const PAYLOAD_BYTES: u64 = 160;
+const PAYLOAD_BYTES: u64 = 192;
 /// Payloads with the same length and checksum that are compared. A publisher can make any number of them.
 const COMPARISONS_MAX: usize = 4;
 
@@ -44,8 +45,7 @@ pub(crate) struct BlockCache {
 #[derive(Default)]
 struct Contents {
     blocks: BTreeMap<Block, CachedBlock>,
-    /// By length and checksum, and then from the oldest object to the newest.
-    payloads: BTreeSet<(u32, u32, Reference)>,
+    payloads: BTreeSet<PayloadKey>,
     /// By last use.
     order: BTreeMap<u64, Block>,
     uses: u64,
@@ -53,6 +53,9 @@ struct Contents {
     old_bytes: u64,
     has_expiry_task: bool,
 }
+
+/// By topic, length and checksum, and then from the oldest object to the newest.
+type PayloadKey = (TopicId, u32, u32, Reference);
 
 struct CachedBlock {
     bytes: Bytes,
@@ -115,19 +118,19 @@ impl BlockCache {
     }
 
     /// See [`Staging::find`](geminga_managed_ledger::staging::Staging::find). The checksum and the comparison hold no lock.
-    pub(crate) fn find(&self, payload: &[u8]) -> Option<Reference> {
+    pub(crate) fn find(&self, topic: TopicId, payload: &[u8]) -> Option<Reference> {
         let length = u32::try_from(payload.len()).ok()?;
-        self.contents
-            .lock()
-            .payloads
-            .range(key(length, 0, 0)..=key(length, u32::MAX, u64::MAX))
-            .next()?;
+        let bound = |crc32c, generation| {
+            let object = ObjectId { generation, time_ms: 0, nonce: 0 };
+            key(&Reference { object, object_bytes: 0, offset: 0, length, crc32c, topic })
+        };
+        self.contents.lock().payloads.range(bound(0, 0)..=bound(u32::MAX, u64::MAX)).next()?;
         let checksum = crc32c(payload);
-        let mut below = key(length, checksum, u64::MAX);
+        let mut below = bound(checksum, u64::MAX);
         for _ in 0..COMPARISONS_MAX {
             let contents = self.contents.lock();
-            below = *contents.payloads.range(key(length, checksum, 0)..below).next_back()?;
-            let (reference, cached) = (below.2, contents.payload(&below.2));
+            below = *contents.payloads.range(bound(checksum, 0)..below).next_back()?;
+            let (reference, cached) = (below.3, contents.payload(&below.3));
             drop(contents);
             // A block that was evicted meanwhile can no longer be given to another broker.
             if cached.is_some_and(|it| it == payload) && self.contents.lock().hold(&reference) {
@@ -164,10 +167,8 @@ impl BlockCache {
     }
 }
 
-/// A bound in [`Contents::payloads`].
-fn key(length: u32, crc32c: u32, generation: u64) -> (u32, u32, Reference) {
-    let object = ObjectId { generation, time_ms: 0, nonce: 0 };
-    (length, crc32c, Reference { object, object_bytes: 0, offset: 0, length: 0, crc32c: 0 })
+fn key(reference: &Reference) -> PayloadKey {
+    (reference.topic, reference.length, reference.crc32c, *reference)
 }
 
 impl Contents {
@@ -199,7 +200,7 @@ impl Contents {
 
     fn add_payload(&mut self, reference: &Reference) {
         if let Some(cached) = self.touch(reference).and_then(|block| self.blocks.get_mut(&block))
-            && self.payloads.insert((reference.length, reference.crc32c, *reference))
+            && self.payloads.insert(key(reference))
         {
             cached.references.push(*reference);
             self.bytes += PAYLOAD_BYTES;
@@ -230,7 +231,7 @@ impl Contents {
         self.bytes -= block.bytes() + BLOCK_BYTES + cached.references.len() as u64 * PAYLOAD_BYTES;
         self.old_bytes -= if cached.is_old { block.bytes() } else { 0 };
         for reference in cached.references {
-            self.payloads.remove(&(reference.length, reference.crc32c, reference));
+            self.payloads.remove(&key(&reference));
         }
     }
 
@@ -255,6 +256,8 @@ mod tests {
 
     use super::*;
 
+    const TOPIC: TopicId = TopicId(1);
+
     fn cache(bytes_max: u64) -> Arc<BlockCache> {
         BlockCache::new(bytes_max, MemoryAlarm::default(), Gauge::default(), Tasks::new("test"))
     }
@@ -262,7 +265,14 @@ mod tests {
     fn alone(time_ms: u64, payload: &[u8]) -> Reference {
         let (object, length) =
             (ObjectId { generation: 1, time_ms, nonce: 0 }, payload.len() as u32);
-        Reference { object, object_bytes: length, offset: 0, length, crc32c: crc32c(payload) }
+        Reference {
+            object,
+            object_bytes: length,
+            offset: 0,
+            length,
+            crc32c: crc32c(payload),
+            topic: TOPIC,
+        }
     }
 
     fn put(cache: &Arc<BlockCache>, time_ms: u64, payload: &[u8], keep: Keep) -> Reference {
@@ -281,8 +291,8 @@ mod tests {
             for (time_ms, (byte, thousands, is_old)) in (0..).zip(steps) {
                 let payload = vec![byte; thousands * 1_000];
                 let reference = put(&cache, time_ms, &payload, if is_old { Keep::Old } else { Keep::Recent });
-                prop_assert_eq!(cache.find(&payload), Some(reference));
-                prop_assert_eq!(cache.find(&vec![9; payload.len()]), None);
+                prop_assert_eq!(cache.find(TOPIC, &payload), Some(reference));
+                prop_assert_eq!(cache.find(TOPIC, &vec![9; payload.len()]), None);
                 let contents = cache.contents.lock();
                 prop_assert!(contents.bytes <= 20_000 && contents.old_bytes <= 5_000);
                 prop_assert_eq!([contents.payloads.len(), contents.order.len()], [contents.blocks.len(); 2]);
@@ -296,9 +306,9 @@ mod tests {
         let equal = put(&cache, 1, b"payload", Keep::Recent);
         let newer = alone(2, b"payload");
         cache.insert(Block::whole(&newer), "forgery".into(), Keep::Recent, &[newer]);
-        assert_eq!(cache.find(b"payload"), Some(equal));
+        assert_eq!(cache.find(TOPIC, b"payload"), Some(equal));
         cache.forget(&equal);
-        assert_eq!(cache.find(b"payload"), None);
+        assert_eq!(cache.find(TOPIC, b"payload"), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -308,7 +318,7 @@ mod tests {
         for byte in 1..100 {
             put(&cache, byte.into(), &[byte; 2_000], Keep::Old);
         }
-        assert_eq!(cache.find(&[0; 8_000]), Some(recent));
+        assert_eq!(cache.find(TOPIC, &[0; 8_000]), Some(recent));
         cache.alarm.set(true);
         sleep(2 * EXPIRY_INTERVAL).await;
         assert!((1..=10_000).contains(&cache.gauge.get()));
@@ -319,7 +329,7 @@ mod tests {
         let cache = cache(20_000);
         let reference = put(&cache, 0, b"payload", Keep::Recent);
         sleep(KEPT_FOR - EXPIRY_INTERVAL).await;
-        assert_eq!(cache.find(b"payload"), Some(reference));
+        assert_eq!(cache.find(TOPIC, b"payload"), Some(reference));
         sleep(KEPT_FOR_PEERS - EXPIRY_INTERVAL).await;
         assert!(cache.payload(&reference).is_some());
         cache.tasks.idle().await;

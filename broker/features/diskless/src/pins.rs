@@ -7,11 +7,9 @@
 //!                                       ^ new objects
 //! ```
 
+use geminga_managed_ledger::list::{List, Listed, ListedState};
 use geminga_metadata::{Compare, KeyValue, Op, Revision, StoreError, Txn, keys, newest_backup};
-use geminga_proto::{
-    ids::LedgerId,
-    storage::v1::{LedgerMetadata, ledger_metadata::State},
-};
+use geminga_proto::ids::LedgerId;
 
 /// The value of `staging/state`: the fields in their order, big-endian.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,10 +114,14 @@ pub(crate) fn backed_up_to(found: Option<&KeyValue>) -> Revision {
     Revision(written.map_or(0, |backup| backup.revision))
 }
 
-/// Whether a ledger whose metadata was last changed at this revision no longer needs its pin. Bookies keep a deleted ledger until a
-/// backup has the deletion, and a restore before then brings it back with its references (DL4).
-pub(crate) fn has_ended(ledger: &LedgerMetadata, changed: Revision, backed_up: Revision) -> bool {
-    matches!(ledger.state, Some(State::Deleted(_))) && changed <= backed_up
+/// Whether its segment's list shows that this existing ledger was closed without a reference. One without a row is in an index ledger.
+pub(crate) fn has_no_references(ledger: LedgerId, list: &List) -> bool {
+    let has_none = |row: &Listed| row.state == ListedState::Closed && row.counts.staged.bytes == 0;
+    let mut indexes = list.data.iter().filter(|row| row.chapter.is_some()).peekable();
+    match list.data.iter().find(|row| row.id == ledger) {
+        Some(row) => has_none(row),
+        None => indexes.peek().is_some() && indexes.all(has_none),
+    }
 }
 
 #[cfg(test)]

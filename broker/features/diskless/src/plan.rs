@@ -128,13 +128,14 @@ impl GetPlanner {
 
 #[cfg(test)]
 mod tests {
+    use geminga_proto::ids::TopicId;
     use proptest::prelude::*;
 
     use super::*;
 
     fn reference(nonce: u64, offset: u32, length: u32) -> Reference {
         let object = ObjectId { generation: 1, time_ms: 0, nonce };
-        Reference { object, object_bytes: 1 << 20, offset, length, crc32c: 0 }
+        Reference { object, object_bytes: 1 << 20, offset, length, crc32c: 0, topic: TopicId(1) }
     }
 
     proptest! {

@@ -16,7 +16,7 @@ use geminga_managed_ledger::{
     staging::{Purpose, Reference, ResolveError, Staging},
 };
 use geminga_proto::{
-    ids::{LedgerId, SegmentId},
+    ids::{LedgerId, SegmentId, TopicId},
     internal::v1::{
         ReadStagedRequest, ReadStagedResponse,
         staged_payloads_server::{StagedPayloads, StagedPayloadsServer},
@@ -164,8 +164,8 @@ impl Staging for InstalledStaging {
         staged.unwrap_or_else(|| Box::pin(std::future::ready(None)))
     }
 
-    fn find(&self, payload: &[u8]) -> Option<Reference> {
-        self.feature()?.objects.get()?.cache.find(payload)
+    fn find(&self, topic: TopicId, payload: &[u8]) -> Option<Reference> {
+        self.feature()?.objects.get()?.cache.find(topic, payload)
     }
 
     fn resolve<'a>(

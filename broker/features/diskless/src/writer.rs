@@ -150,7 +150,8 @@ impl Uploader {
         let references = Vec::from_iter(payloads.iter().map(|payload| {
             let (offset, length) = (end, payload.bytes.len() as u32);
             end += length;
-            Reference { object, object_bytes, offset, length, crc32c: crc32c(&payload.bytes) }
+            let (crc32c, topic) = (crc32c(&payload.bytes), payload.segment.topic);
+            Reference { object, object_bytes, offset, length, crc32c, topic }
         }));
         self.cache.insert(Block::whole(references.first()?), bytes, Keep::Recent, &references);
         Some(references)

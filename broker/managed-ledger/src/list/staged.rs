@@ -50,6 +50,11 @@ impl Listed {
         self.staged().bytes
     }
 
+    /// As [`Self::bookie_bytes`], with each reference counted as its payload.
+    pub(crate) fn bytes_to_offload(&self) -> u64 {
+        self.staged().with_payloads(self.bookie_bytes())
+    }
+
     pub(super) fn staged(&self) -> Staged {
         match self.stage() {
             Some(Stage::LedgerDeleted) => Staged::default(),

@@ -128,13 +128,14 @@ pub(crate) fn fitting(memory_bytes: impl IntoIterator<Item = u64>, budget_bytes:
 mod tests {
     use std::collections::BTreeSet;
 
+    use geminga_proto::ids::TopicId;
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
 
     fn reference(time_ms: u64, length: u32) -> Reference {
         let object = ObjectId { generation: 1, time_ms, nonce: 0 };
-        Reference { object, object_bytes: length, offset: 0, length, crc32c: 0 }
+        Reference { object, object_bytes: length, offset: 0, length, crc32c: 0, topic: TopicId(1) }
     }
 
     /// Runs a pass over ledgers, each with a window of so many entries, and returns the objects that it reads.

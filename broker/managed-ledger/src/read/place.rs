@@ -33,6 +33,8 @@ pub(crate) struct Place {
     pub(super) objects: Option<ObjectLedger>,
     /// The average size of an entry with its payload, in a closed ledger with references.
     pub(super) staged_entry_bytes: Option<u64>,
+    /// False if its totals show that it has none, so that no entry is examined for one.
+    pub(super) may_have_references: bool,
 }
 
 impl Place {
@@ -44,6 +46,7 @@ impl Place {
             metadata: Some(metadata),
             objects: None,
             staged_entry_bytes: None,
+            may_have_references: true,
         }
     }
 
@@ -65,14 +68,20 @@ impl View {
                 self.open.lock().as_ref().filter(|open| open.writer.id() == listed.id)
         {
             let metadata = Arc::new(open.writer.metadata().value);
-            return Ok(Place::on_bookies(metadata, open.last));
+            let may_have_references = open.staged.references > 0;
+            return Ok(Place { may_have_references, ..Place::on_bookies(metadata, open.last) });
         }
         let average = listed.counts.bytes.checked_div(listed.counts.entries);
         let staged_entry_bytes = average.filter(|_| listed.staged_bytes() > 0);
+        let may_have_references = listed.state != ListedState::Closed || listed.staged_bytes() > 0;
         let offloaded = listed.offload.clone().filter(|o| o.stage >= Stage::Uploaded);
         let Some(offload) = offloaded else {
             let (metadata, last) = self.closed_metadata(listed.id).await?;
-            return Ok(Place { staged_entry_bytes, ..Place::on_bookies(metadata, last) });
+            return Ok(Place {
+                staged_entry_bytes,
+                may_have_references,
+                ..Place::on_bookies(metadata, last)
+            });
         };
         let metadata = match offload.stage {
             // A ledger that cannot be found, or is Deleted since the list was read, is read from its objects (X3).
@@ -85,6 +94,7 @@ impl View {
             metadata: metadata.map(|(metadata, _)| metadata),
             objects: Some(ObjectLedger { segment: self.segment, ledger: listed.id, offload }),
             staged_entry_bytes,
+            may_have_references,
         })
     }
 

@@ -71,7 +71,8 @@ impl View {
             range.last = range.last.min(EntryId(range.first.0.saturating_add(count)));
         }
         let entries = self.entry_run(place, range, bytes).await?;
-        let has_references = place.is_on_bookies()
+        let has_references = place.may_have_references
+            && place.is_on_bookies()
             && (place.staged_entry_bytes.is_some()
                 || entries.each().any(|entry| entry_header::has_reference(&entry.payload)));
         match has_references {

@@ -256,7 +256,7 @@ impl OldLedgers {
     /// An index ledger was expanded, so a request to upload it now applies to its rows.
     pub(super) fn unbound(&mut self, chapter: LedgerId, rows: &[Listed]) {
         if self.forced.ledgers.remove(&chapter) {
-            let bytes: u64 = rows.iter().map(Listed::bookie_bytes).sum();
+            let bytes: u64 = rows.iter().map(Listed::bytes_to_offload).sum();
             self.forced.bytes_total = self.forced.bytes_total.saturating_sub(bytes);
             self.force(rows);
         }
@@ -300,7 +300,7 @@ fn uploaded(list: &List) -> impl Iterator<Item = &Listed> {
 impl Forced {
     fn upload(&mut self, listed: &Listed) {
         if self.ledgers.insert(listed.id) {
-            self.bytes_total += listed.bookie_bytes();
+            self.bytes_total += listed.bytes_to_offload();
         }
     }
 

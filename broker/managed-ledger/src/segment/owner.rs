@@ -410,7 +410,7 @@ impl SegmentTask {
         self.shared.metrics().ticks.inc();
         // A ledger for markers is rolled to find out whether the disks take messages again.
         if self.publishing.is_open_for(self.roll_age())
-            || self.publishing.has_old_references(Duration::ZERO)
+            || self.publishing.has_old_pin(Duration::ZERO)
             || self.publishing.is_full()
             || self.has_waste_in_open_ledger(Duration::ZERO, self.shared.resources.moment())
             || self.publishing.takes_only_markers()

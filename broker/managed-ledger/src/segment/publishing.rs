@@ -90,7 +90,7 @@ pub(super) struct Publishing {
     /// None until the first payload is to be staged.
     uploads: Option<Box<Uploads>>,
     sent_references: SentReferences,
-    /// When the open ledger is rolled because it has references.
+    /// When the open ledger is rolled because it may have a pin.
     staged_until: Option<Instant>,
 }
 

@@ -108,7 +108,7 @@ impl SegmentTask {
     fn tick_has_work(&self, time: Duration, then: Moment) -> bool {
         let rolls = self.publishing.lane.is_open()
             && (self.publishing.is_open_for(self.roll_age().saturating_sub(time))
-                || self.publishing.has_old_references(time)
+                || self.publishing.has_old_pin(time)
                 || self.has_waste_in_open_ledger(time, then));
         rolls
             || self.may_rest_in(time)

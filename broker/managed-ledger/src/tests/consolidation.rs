@@ -11,7 +11,7 @@ use futures::{FutureExt, future::BoxFuture};
 use geminga_metadata::{MetadataStore, Txn, keys};
 use geminga_proto::{
     Feature,
-    ids::{LedgerId, Offset, SegmentId},
+    ids::{LedgerId, Offset, SegmentId, TopicId},
 };
 use geminga_runtime::watch;
 use object_store::memory::InMemory;
@@ -62,7 +62,7 @@ impl Staging for SharedObjects {
         self.fake.stage(segment, payload).map(move |own| own.map(shared)).boxed()
     }
 
-    fn find(&self, _: &[u8]) -> Option<Reference> {
+    fn find(&self, _: TopicId, _: &[u8]) -> Option<Reference> {
         None
     }
 
@@ -259,7 +259,7 @@ async fn a_budget_for_half_of_the_ledgers_makes_two_passes() {
 async fn a_missing_staging_object_fails_only_its_ledger_which_stays_on_bookies() {
     let broker = Broker::new().await;
     let lost = payload(1, 75);
-    let object = broker.staging.fake.find(&lost).expect("staged").object;
+    let object = broker.staging.fake.find(SEGMENT.topic, &lost).expect("staged").object;
     broker.staging.fake.with(|it| it.objects.remove(&object));
     broker.until(Stage::LedgerDeleted, [0, 2, 3]).await;
     assert_eq!(broker.row(1).await.stage(), Some(Stage::Uploading));
@@ -310,7 +310,7 @@ async fn a_damaged_object_is_abandoned_only_if_the_staging_objects_can_replace_i
     broker.cold.damage(&row, 0).await;
     // The damage is in another block than this payload.
     let lost = payload(0, OBJECTS - 1);
-    let object = broker.staging.fake.find(&lost).expect("staged").object;
+    let object = broker.staging.fake.find(SEGMENT.topic, &lost).expect("staged").object;
     broker.staging.fake.with(|it| it.objects.remove(&object));
     pass(200.0).await;
     assert_eq!(broker.row(0).await.offload, row.offload, "both copies stay");

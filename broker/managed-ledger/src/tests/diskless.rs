@@ -14,7 +14,12 @@ use geminga_proto::{
     v1::RecordIndex,
 };
 
-use super::{fake_staging::FakeStaging, harness::*, offload::cold_world, salvage::bring_back};
+use super::{
+    fake_staging::FakeStaging,
+    harness::*,
+    offload::{all_steps, cold_world},
+    salvage::bring_back,
+};
 use crate::{
     ManagedLedger, ManagedLedgerConfig, Outcome, PublishBatch, PublishError, ReadError, Settlement,
     Start, Stored, StoredBatch, TierPolicy, ZoneReads, entry_header,
@@ -370,6 +375,29 @@ async fn a_ledger_with_references_closes_by_their_bytes_and_once_by_age_when_idl
     assert_eq!(totals().await, [staged(3), staged(1), staged(0)]);
     pass(7_200.0).await;
     assert_eq!((totals().await.len(), staging.with(|it| it.pins.len())), (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pinned_ledger_closes_by_age_although_its_uploads_have_failed() {
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let day = Duration::from_secs(24 * 3600);
+    let mut owner = Owner::with(&world, &staging, |config| config.idle_after = day).await;
+    staging.with(|it| it.is_down = true);
+    owner.store(1).await;
+    pass(310.0).await;
+    let row = world.list().await.data[0].clone();
+    assert_eq!(staging.with(|it| it.pins.clone()), [row.id]);
+    assert_eq!((row.is_open(), row.staged_bytes()), (false, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_progress_of_an_offload_counts_payload_bytes() {
+    let ((world, _cold), staging) = (cold_world().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    owner.store(3).await;
+    let steps = all_steps(owner.log.offload_now(true).expect("begun")).await;
+    let (last, bytes) = (steps.last().expect("a step"), world.list().await.data[0].counts.bytes);
+    assert_eq!((last.bytes_done, last.bytes_total), (bytes, bytes));
 }
 
 #[tokio::test(start_paused = true)]

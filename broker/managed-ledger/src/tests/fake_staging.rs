@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use geminga_proto::ids::{LedgerId, SegmentId};
+use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::harness::SEGMENT;
 use crate::staging::{ObjectId, Purpose, Reference, ResolveError, Staging};
 
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl FakeStaging {
 
 fn reference(object: ObjectId, payload: &[u8]) -> Reference {
     let length = payload.len() as u32;
-    Reference { object, object_bytes: length, offset: 0, length, crc32c: 0 }
+    Reference { object, object_bytes: length, offset: 0, length, crc32c: 0, topic: SEGMENT.topic }
 }
 
 impl Staging for FakeStaging {
@@ -65,7 +66,7 @@ impl Staging for FakeStaging {
         ended.boxed()
     }
 
-    fn find(&self, payload: &[u8]) -> Option<Reference> {
+    fn find(&self, _: TopicId, payload: &[u8]) -> Option<Reference> {
         let state = self.0.lock();
         let found = state.objects.iter().rfind(|(_, stored)| stored[..] == *payload);
         found.map(|(object, _)| reference(*object, payload))

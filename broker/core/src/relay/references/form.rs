@@ -61,7 +61,14 @@ mod tests {
 
     fn reference(nonce: u64) -> Reference {
         let object = ObjectId { generation: 1, time_ms: 2, nonce };
-        Reference { object, object_bytes: 900, offset: 100, length: 800, crc32c: 3 }
+        Reference {
+            object,
+            object_bytes: 900,
+            offset: 100,
+            length: 800,
+            crc32c: 3,
+            topic: geminga_proto::ids::TopicId(4),
+        }
     }
 
     /// Any bytes, after up to three layers of what a broker writes and some of the magic bytes.

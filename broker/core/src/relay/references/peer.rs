@@ -68,7 +68,8 @@ impl ReferencePeer {
         let staging = shared.ownership.managed().staging();
         for payload in reply.payloads() {
             let is_worth = payload.len() >= PAYLOAD_BYTES_MIN && shared.is_diskless_id(*topic);
-            let reference = staging.filter(|_| is_worth).and_then(|it| it.find(&payload[..]));
+            let reference =
+                staging.filter(|_| is_worth).and_then(|it| it.find(*topic, &payload[..]));
             form::write(payload, reference);
         }
         reply

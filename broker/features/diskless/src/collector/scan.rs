@@ -1,12 +1,13 @@
 //! The pass over all pins, in pages of bounded memory.
 
+use geminga_managed_ledger::list::List;
 use geminga_metadata::{
     Key, KeyValue, Op, RangeRequest, Revision, SharedStore, StoreError, TXN_OPS_MAX, Txn,
     keys::{self, ParsedKey},
 };
 use geminga_proto::{
-    ids::LedgerId,
-    storage::v1::{LedgerMetadata, LedgerOwner},
+    ids::{LedgerId, SegmentId, TopicId},
+    storage::v1::{LedgerMetadata, LedgerOwner, ledger_metadata::State},
 };
 use prost::Message;
 
@@ -41,8 +42,8 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Drops the pins of ledgers that have ended, and returns the oldest pin. A dropped pin still counts, so that reads which began before
-/// its ledger's deletion have a round to finish.
+/// Drops the pins of ledgers that are deleted or were closed without a reference, and returns the oldest pin. A dropped pin still
+/// counts, so that reads which began before its ledger's deletion have a round to finish.
 pub(super) async fn drop_ended_pins(
     store: &SharedStore,
     backed_up: Revision,
@@ -59,13 +60,22 @@ pub(super) async fn drop_ended_pins(
             // Metadata that cannot be read keeps its pin.
             let metadata = record.and_then(|found| LedgerMetadata::decode(&found.value[..]).ok());
             let metadata = metadata.unwrap_or_default();
-            // No condition is needed: the ledger existed when it was pinned, and a deletion is final (MD4).
-            if record.is_none_or(|found| pins::has_ended(&metadata, found.mod_revision, backed_up))
-            {
+            let owner = metadata.owner.unwrap_or_default();
+            let has_ended = match (record, &metadata.state) {
+                (None, _) => true,
+                // A restore would undo the change, and bookies still have the ledger's entries (DL4).
+                (Some(found), _) if found.mod_revision > backed_up => false,
+                (_, Some(State::Deleted(_))) => true,
+                (Some(found), Some(State::Closed(_))) => {
+                    has_no_references(store, ledger, &owner, found.mod_revision).await?
+                }
+                _ => false,
+            };
+            // No condition is needed: the ledger existed when it was pinned, and a close and a deletion are final (MD4).
+            if has_ended {
                 drops.changes.push(Op::Delete(pin.key.clone()));
             }
             if oldest.as_ref().is_none_or(|oldest| generation < oldest.generation) {
-                let owner = metadata.owner.unwrap_or_default();
                 oldest = Some(OldestPin { generation, ledger, owner });
             }
         }
@@ -74,6 +84,21 @@ pub(super) async fn drop_ended_pins(
         }
     }
     Ok(oldest)
+}
+
+/// Such a ledger is not offloaded for its pin, so it may exist for ever. `changed` is the revision of its closed metadata.
+async fn has_no_references(
+    store: &SharedStore,
+    ledger: LedgerId,
+    owner: &LedgerOwner,
+    changed: Revision,
+) -> Result<bool, StoreError> {
+    let segment = SegmentId { topic: TopicId(owner.topic), segment: owner.segment };
+    let (_, found) = store.get_many(&[keys::ledger(ledger), keys::segment_list(segment)]).await?;
+    let [Some(record), Some(list)] = &found[..] else { return Ok(false) };
+    // A trim since then has changed the metadata, and removed the row.
+    Ok(record.mod_revision == changed
+        && List::decode(&list.value).is_ok_and(|list| pins::has_no_references(ledger, &list)))
 }
 
 fn ledger_of(pin: &KeyValue) -> Result<LedgerId, StoreError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use geminga_managed_ledger::{
-    list::{Counts, List, Log},
+    list::{Chapter, Counts, List, Log, Staged},
     offload::store::Found,
 };
 use geminga_metadata::{
@@ -14,7 +14,7 @@ use geminga_proto::{
     ids::{LedgerId, generation_base_64},
     storage::v1::{
         Backup, LedgerMetadata,
-        ledger_metadata::{Deleted, Open, State},
+        ledger_metadata::{Closed, Deleted, Open, State},
     },
 };
 use geminga_runtime::{clock::Timestamp, random::Random, tasks::Tasks};
@@ -152,6 +152,39 @@ async fn a_pin_ends_only_when_a_backup_has_the_deletion() {
     assert_eq!(setup.rounds(5).await, 1, "a restored record has another store's revision");
     setup.back_up(deleted, "after").await;
     assert_eq!(setup.rounds(2).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pin_of_a_ledger_without_references_ends_when_a_backup_has_its_close() {
+    for (references, is_indexed) in [(0, false), (0, true), (1, false), (1, true)] {
+        let mut setup = Setup::new().await;
+        setup.upload(setup.open_and_pin(LEDGER).await).await;
+        let mut list = List::empty();
+        list.open(Log::Data, LEDGER).expect("listed");
+        setup.put(keys::segment_list(CLAIM), list.encode().expect("encoded")).await;
+        setup.set_ledger(LEDGER, State::Closed(Closed::default())).await;
+        assert_eq!(setup.rounds(5).await, 1, "only a closed row has the totals");
+
+        let staged = Staged { bytes: references * 500, references };
+        let counts = Counts { entries: 1, records: 1, bytes: 600, staged, ..Counts::default() };
+        list.close(LEDGER, counts);
+        if is_indexed {
+            list.data[0].id = LedgerId(8);
+            list.data[0].chapter = Some(Chapter {
+                height: 1,
+                ledgers: 1,
+                object_only: 0,
+                object_bytes: 0,
+                bookie_bytes: counts.ledger_length(),
+                oldest: counts,
+            });
+        }
+        setup.put(keys::segment_list(CLAIM), list.encode().expect("encoded")).await;
+        setup.back_up(Revision(1), "before").await;
+        assert_eq!(setup.rounds(5).await, 1);
+        setup.back_up(setup.memory.revision(), "after").await;
+        assert_eq!(setup.rounds(2).await as u64, references);
+    }
 }
 
 #[tokio::test(start_paused = true)]

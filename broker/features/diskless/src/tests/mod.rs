@@ -25,6 +25,7 @@ use crate::{
 
 const HANGS: ObjectFault = ObjectFault::Slow(Duration::from_secs(3_600));
 const MARKER_INTERVAL: Duration = Duration::from_secs(30);
+const TOPIC: TopicId = TopicId(1);
 const BATCH_BYTES: usize = 16 << 10;
 
 /// A broker's address is its number.
@@ -106,7 +107,7 @@ struct TestBroker {
 
 impl TestBroker {
     fn stage(&self, segment: u32, payload: Bytes) -> BoxFuture<'static, Option<Reference>> {
-        self.objects.writer.stage(SegmentId { topic: TopicId(1), segment }, payload)
+        self.objects.writer.stage(SegmentId { topic: TOPIC, segment }, payload)
     }
 
     /// One object, in which each number has a segment and its batch.

@@ -30,7 +30,10 @@ async fn each_broker_fetches_each_object_of_another_once_for_its_owners_and_cons
         for broker in &brokers {
             let payloads = broker.objects.resolver.resolve(&references, Purpose::Consumer).await;
             assert!(payloads.unwrap().into_iter().eq(numbers.clone().map(batch)));
-            assert_eq!(broker.objects.cache.find(&batch(numbers.start)), Some(references[0]));
+            assert_eq!(
+                broker.objects.cache.find(TOPIC, &batch(numbers.start)),
+                Some(references[0])
+            );
         }
     }
     assert_eq!(brokers.each_ref().map(|broker| broker.requests("get")), [8; 3]);
@@ -80,7 +83,7 @@ async fn a_bit_that_flips_once_is_read_again_and_lasting_damage_is_reported() {
     let read = reader.read(references[0], Purpose::Consumer).await;
     assert!(matches!(read, Err(ResolveError::Damaged(_))), "{read:?}");
     assert_eq!(
-        (reader.objects.cache.find(&batch(0)), reader.store.metrics.failed_reads.get()),
+        (reader.objects.cache.find(TOPIC, &batch(0)), reader.store.metrics.failed_reads.get()),
         (None, 1)
     );
     assert_eq!(reader.read(references[0], Purpose::Consumer).await, Ok(batch(0)));
@@ -91,7 +94,7 @@ async fn a_missing_object_is_damage_only_in_the_clusters_store_and_is_never_foun
     let (cluster, references, reader) = staged(1).await;
     cluster.cold.delete(&names::name(references[0].object)).await.unwrap();
     assert_eq!(reader.read(references[0], SENDER).await, Ok(batch(0)));
-    assert_eq!(reader.objects.cache.find(&batch(0)), None);
+    assert_eq!(reader.objects.cache.find(TOPIC, &batch(0)), None);
     let read = reader.read(references[0], Purpose::Consumer).await;
     assert!(matches!(read, Err(ResolveError::Damaged(_))), "{read:?}");
     *cluster.marker.lock() = wrong_store();
@@ -106,7 +109,7 @@ async fn the_sender_answers_for_a_store_that_hangs_and_is_asked_first_once_that_
     let began = Instant::now();
     assert_eq!(reader.read(references[0], SENDER).await, Ok(batch(0)));
     assert_eq!(
-        (began.elapsed(), reader.objects.cache.find(&batch(0))),
+        (began.elapsed(), reader.objects.cache.find(TOPIC, &batch(0))),
         (PEER_AFTER, Some(references[0]))
     );
     sleep(2 * PEER_AFTER).await;
@@ -132,4 +135,14 @@ async fn a_read_that_neither_the_store_nor_the_sender_answers_ends_and_succeeds_
     let read = reader.read(references[0], SENDER).await;
     assert!(matches!(read, Err(ResolveError::Unavailable(_))), "{read:?}");
     assert_eq!(reader.read(references[0], SENDER).await, Ok(batch(0)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payload_is_found_only_for_the_topic_that_staged_it() {
+    let (cluster, references, reader) = staged(1).await;
+    assert_eq!(reader.read(references[0], SENDER).await, Ok(batch(0)));
+    for cache in cluster.caches.lock().iter() {
+        let found = [0, 1, 2].map(|topic| cache.find(TopicId(topic), &batch(0)));
+        assert_eq!(found, [None, Some(references[0]), None]);
+    }
 }

@@ -14,7 +14,7 @@ async fn payloads_share_one_object_in_the_order_of_their_segments_and_an_idle_br
     let references = Vec::from_iter(join_all(staged).await.into_iter().flatten());
     assert_eq!(cluster.began.elapsed(), LINGER);
     assert_eq!(Vec::from_iter(references.iter().map(|it| it.offset)), [2, 1, 3, 0]);
-    assert_eq!(broker.objects.cache.find(b"a"), Some(references[2]));
+    assert_eq!(broker.objects.cache.find(TOPIC, b"a"), Some(references[2]));
     sleep(Duration::from_secs(3_600)).await;
     assert_eq!((cluster.faults.requests(), broker.store.metrics.cache_bytes.get()), (1, 0));
     assert_eq!(cluster.cold.read(&names::name(references[0].object), 0..4).await.unwrap(), "dbca");
@@ -74,7 +74,7 @@ async fn a_store_that_hangs_or_fails_delays_only_the_first_payloads_and_is_used_
             (metrics.store_failing.get(), metrics.fallback_bytes.get()),
             (1, 21 * BATCH_BYTES as u64)
         );
-        assert_eq!(broker.objects.cache.find(&batch(0)), None);
+        assert_eq!(broker.objects.cache.find(TOPIC, &batch(0)), None);
         cluster.faults.set_down(false);
         broker.until_well().await;
         assert!(broker.stage(0, batch(0)).await.is_some());

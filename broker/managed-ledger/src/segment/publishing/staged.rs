@@ -82,11 +82,12 @@ impl Publishing {
 
     /// A batch is durable. Its header is an ordinary one from now on.
     pub(super) fn confirm_references(&mut self, header: &mut EntryHeader) {
-        if let Some(uploads) = &mut self.uploads {
-            uploads.remove(Offset(header.base_offset));
-        }
+        let Some(uploads) = &mut self.uploads else { return };
+        uploads.remove(Offset(header.base_offset));
         self.counts.staged = Staged::of(header);
-        if header.staged.take().is_some() && self.staged_until.is_none() {
+        header.staged = None;
+        // The pin of an open ledger keeps staging objects, also if every upload has failed.
+        if uploads.may_have_pin() && self.staged_until.is_none() {
             // Ledgers that share staging objects close together, so that their offloads read each object once.
             let age_ms = (self.shared.config().staged_ledger_age.as_millis() as u64).max(1);
             let left = Duration::from_millis(age_ms - self.shared.now_ms() % age_ms);
@@ -94,8 +95,8 @@ impl Publishing {
         }
     }
 
-    /// Whether the open ledger is to be rolled for the age of its references, or will be after `ahead` (DL7).
-    pub(in crate::segment) fn has_old_references(&self, ahead: Duration) -> bool {
+    /// Whether the open ledger is to be rolled for the age of its pin, or will be after `ahead` (DL7).
+    pub(in crate::segment) fn has_old_pin(&self, ahead: Duration) -> bool {
         self.staged_until.is_some_and(|at| at.saturating_duration_since(Instant::now()) <= ahead)
     }
 }

@@ -107,7 +107,8 @@ impl Uploads {
             }
             Pin::Failed(_) | Pin::Retried => return,
         };
-        match self.staging.find(payload).filter(|found| found.object.generation >= oldest) {
+        let found = self.staging.find(self.segment.topic, payload);
+        match found.filter(|found| found.object.generation >= oldest) {
             Some(found) => drop(self.pending.insert(offset, Upload::Found(found, payload.clone()))),
             None => self.upload(offset, payload.clone()),
         }
@@ -122,6 +123,11 @@ impl Uploads {
     /// The batch is durable.
     pub(super) fn remove(&mut self, offset: Offset) {
         self.pending.remove(&offset);
+    }
+
+    /// Whether the open ledger may have a pin. An attempt that has failed may still commit.
+    pub(super) fn may_have_pin(&self) -> bool {
+        self.pin != Pin::Awaited
     }
 
     /// Another ledger is open from now on.
@@ -178,6 +184,7 @@ impl Uploads {
 
 #[cfg(test)]
 mod tests {
+    use geminga_proto::ids::TopicId;
     use proptest::prelude::*;
 
     use super::*;
@@ -190,7 +197,7 @@ mod tests {
             (pin, upload) in (0..4_usize, 0..3_usize),
         ) {
             let object = ObjectId { generation, time_ms: 0, nonce: 0 };
-            let reference = Reference { object, object_bytes: 1, offset: 0, length: 1, crc32c: 0 };
+            let reference = Reference { object, object_bytes: 1, offset: 0, length: 1, crc32c: 0, topic: TopicId(1) };
             let pin = [Pin::Awaited, Pin::Held(oldest), Pin::Failed(Instant::now()), Pin::Retried][pin];
             let uploads = [Upload::Running, Upload::Found(reference, Bytes::new()), Upload::Done(reference)];
             let (is_held, is_durable) = (pin == Pin::Held(oldest), upload > 0);

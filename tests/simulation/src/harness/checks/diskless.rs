@@ -6,7 +6,7 @@ use super::{Verdict, must};
 
 /// The first byte of an entry that ends in a reference.
 const REFERENCE_VERSION: u8 = 2;
-const REFERENCE_BYTES: usize = 40;
+const REFERENCE_BYTES: usize = 48;
 
 /// A segment and an offset.
 pub(crate) type Position = (u32, u64);

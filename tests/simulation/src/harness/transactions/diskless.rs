@@ -139,7 +139,11 @@ impl Run {
                 now.deleted_ledgers.insert(ledger.0);
                 continue;
             }
-            let entries = scene.cluster.entries(ledger);
+            let mut entries = scene.cluster.entries(ledger);
+            // A bookie may hold entries beyond the end that a recovery has chosen.
+            if let Some(State::Closed(closed)) = &metadata.state {
+                entries.retain(|entry| entry.id.0 as i64 <= closed.last);
+            }
             let objects =
                 entries.iter().filter_map(|entry| StagedIn::of(&entry.payload.to_bytes()));
             now.references.extend(objects.map(|object| (ledger.0, object)));
