@@ -1,6 +1,7 @@
 """What applications rely on beyond the differential test: consumers, time, limits, replies and credentials."""
 
 import ssl
+import sys
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -11,6 +12,8 @@ import pytest
 
 import access
 from connections import bodies, connect, get, next_of, pump
+from machine import HERE, run
+from standalone import standalone
 
 DIRECT_REPLY_TO = "amq.rabbitmq.reply-to"
 
@@ -152,3 +155,10 @@ def test_tokens_and_certificates_authenticate_over_tls(tmp_path: Path, name: str
         assert send(pika.credentials.ExternalCredentials(), has_certificate=True) == [b"hello"]
         with pytest.raises(pika.exceptions.ProbableAuthenticationError):
             send(pika.PlainCredentials("guest", "guest"))
+
+
+def test_the_manuals_first_program_runs_on_an_empty_server(tmp_path: Path) -> None:
+    program = (HERE / "../../docs/clients/amqp.md").read_text().split("```python\n")[1].split("```")[0]
+    assert program.count("localhost:5672") == 1
+    with standalone(tmp_path) as empty:
+        assert run([sys.executable, "-c", program.replace("localhost:5672", str(empty.amqp))]).lines() == ["b'from pika'"]

@@ -179,3 +179,18 @@ def test_a_stalled_consumer_of_a_non_persistent_topic_loses_the_oldest(server: S
         time.sleep(0.1)
     received = list(iter(lambda: consumer.receive(WAIT_MS).data()[0], 23))
     assert received == sorted(received) and 0 < len(received) < 20
+
+
+def test_the_manuals_first_program_runs_and_its_router_places_a_key_as_the_topic_does(tmp_path: Path) -> None:
+    page = (Path(__file__).parents[2] / "docs/clients/pulsar.md").read_text()
+    assert page.count("pulsar://localhost:6650") == 2
+    with standalone(tmp_path) as empty:
+        blocks = page.replace("localhost:6650", str(empty.pulsar)).split("```python\n")[1:]
+        first, router = (block.split("```")[0] for block in blocks)
+        assert "b'from Pulsar'" in run([sys.executable, "-c", first]).lines()
+
+        geminga("--server", empty.url, "topic", "create", "routed", "--partitions", 3, "--partitioner", "pulsar")
+        run([sys.executable, "-c", router.replace('"orders"', '"routed"')]).lines()
+        native = [os.environ["GEMINGA_EXECUTABLE"], "--server", empty.url, "-o", "json"]
+        [receipt] = run([*native, "produce", "routed", "--key", "customer-7"], given="native\n").lines()
+        assert json.loads(receipt)["offset"] == 1, "it follows the router's message in one partition"
