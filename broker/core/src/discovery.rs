@@ -23,9 +23,10 @@ use tokio::{sync::Notify, time::sleep};
 use crate::{
     context::{SharedContext, shutting_down},
     lifecycle,
-    session::ZONE_BYTES_MAX,
 };
 
+/// The longest name of a zone that a client may give.
+const ZONE_BYTES_MAX: usize = 255;
 /// Pause between two checks of a namespace, so that many changes go into one frame.
 const PAUSE: Duration = Duration::from_millis(100);
 

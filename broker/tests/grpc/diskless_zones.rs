@@ -169,14 +169,14 @@ async fn leaders(wire: &mut kafka::Wire, client_id: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn all_brokers_name_the_same_leaders_to_a_kafka_client_that_names_its_zone() {
+async fn all_brokers_name_the_same_leaders_to_a_kafka_client_whether_or_not_it_names_its_zone() {
     let zoned = start(3, |_| {}).await;
     assert_eq!(leaders(&mut kafka::Wire::to(zoned.broker(0)).await, "app,zone=b").await, ZONES);
     flip(&zoned, true).await;
-    for (number, own) in ZONES.into_iter().enumerate() {
+    for number in 0..ZONES.len() {
         let mut wire = kafka::Wire::to(zoned.broker(number)).await;
         assert_eq!(leaders(&mut wire, "app,zone=b").await, ["b"]);
-        assert_eq!(leaders(&mut wire, "app").await, [own]);
+        assert_eq!(leaders(&mut wire, "app").await, ZONES);
         assert_eq!(leaders(&mut wire, "app,zone=without-brokers").await, ZONES);
     }
 }
@@ -201,20 +201,19 @@ async fn a_kafka_client_is_served_by_any_broker_until_the_policy_is_turned_off()
 }
 
 #[tokio::test]
-async fn a_kafka_consumer_is_sent_to_its_rack_once_and_its_connection_remembers_the_rack() {
+async fn a_kafka_consumer_is_sent_from_the_owner_to_a_broker_of_its_rack_which_serves_it() {
     let zoned = start(3, |_| {}).await;
     flip(&zoned, true).await;
     let index = segment_of(&zoned, "broker-1").await.cast_signed();
-    let mut wire = kafka::Wire::to(zoned.broker(0)).await;
-    wire.produce("t", index, kafka::plain(&["a"])).await;
-    let found = metadata(&mut wire, "app").await;
+    let mut owner = kafka::Wire::to(zoned.broker(1)).await;
+    owner.produce("t", index, kafka::plain(&["a"])).await;
+    let found = metadata(&mut owner, "app").await;
     let request = || FetchRequest { rack_id: "c".into(), ..kafka::fetch("t", &[(index, 0)], 0) };
-    let first = wire.ask(request()).await.responses.remove(0).partitions.remove(0);
+    let first = owner.ask(request()).await.responses.remove(0).partitions.remove(0);
     assert_eq!(rack_of(&found, first.preferred_read_replica), "c");
-    let second = wire.ask(request()).await.responses.remove(0).partitions.remove(0);
-    assert_eq!(kafka::values(&second), [(0, "a".to_owned())], "it may not reach that broker");
-    assert_eq!(leaders(&mut wire, "app").await, ["c"]);
-    assert_eq!(leaders(&mut wire, "app,zone=b").await, ["b"]);
+    let mut near = kafka::Wire::to(zoned.broker(2)).await;
+    let second = near.ask(request()).await.responses.remove(0).partitions.remove(0);
+    assert_eq!(kafka::values(&second), [(0, "a".to_owned())]);
 }
 
 async fn look_up(wire: &mut pulsar::Wire, topic: &str, listener: &str) -> String {

@@ -34,9 +34,6 @@ use crate::{
 /// Topics that are copied from the metadata cache at a time.
 const PAGE: usize = 1_000;
 
-/// The longest name of a zone that a client may give.
-pub const ZONE_BYTES_MAX: usize = 255;
-
 /// The route to a segment. A client that can reach the owner itself gets NOT_OWNER instead, unless the topic is diskless.
 #[derive(Debug)]
 pub enum RouteToOwner<T> {

@@ -1,6 +1,9 @@
 //! An authenticated Kafka client and its default namespace.
 
-use std::{fmt::Write, sync::Arc};
+use std::{
+    fmt::Write,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use geminga_core::{Refusal, Session, Topic, kafka_acl::ALIAS_PREFIX};
 use geminga_groups::ReadableTopic;
@@ -11,7 +14,7 @@ use geminga_proto::{
     names::{NamespaceName, TopicName},
 };
 
-use super::{Kafka, failure::Failure, zones::ConnectionFacts};
+use super::{Kafka, failure::Failure};
 
 /// Stands for `~`, which some clients reject: `__dlq.orders..billing` is an alias of the dead-letter topic `orders~billing~dlq`.
 const ALIAS_TILDE: &str = "..";
@@ -29,7 +32,8 @@ pub(super) struct Client {
     pub(super) fetches: super::fetch::Slot,
     /// The quota that its connection's fetches have exceeded.
     pub(super) exceeded: super::quotas::Slot,
-    pub(super) facts: Arc<ConnectionFacts>,
+    /// Its connection has listed the groups, as monitors and admin tools do.
+    pub(super) lists_groups: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -41,7 +45,7 @@ impl Client {
             share: super::share::Slot::default(),
             fetches: super::fetch::Slot::default(),
             exceeded: super::quotas::Slot::default(),
-            facts: Arc::default(),
+            lists_groups: Arc::default(),
         }
     }
 

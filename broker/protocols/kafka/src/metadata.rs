@@ -16,7 +16,7 @@ use geminga_proto::reason::Reason;
 
 use super::{
     client::Client, distinct, failure::Failure, in_turns, nodes::zones, replicas, topics,
-    transactions,
+    transactions, zones::zone_in,
 };
 
 /// Kinds of coordinators.
@@ -55,7 +55,7 @@ pub(super) async fn metadata(
         }
     }
     let nodes = client.kafka.nodes(&client.session);
-    let named_zone = client.named_zone(header);
+    let named_zone = zone_in(&header.client_id);
     let topics = found.into_iter().map(|(asked, topic)| match topic {
         Ok(topic) => TopicMetadata {
             topic_authorized_operations: client
@@ -131,11 +131,12 @@ async fn find(client: &Client, asked: &MetadataTopic, creates: bool) -> Result<T
 
 fn described(
     client: &Client,
-    (nodes, named_zone): (&[Node], &str),
+    (nodes, named_zone): (&[Node], Option<&str>),
     topic: &Topic,
     name: Option<String>,
 ) -> TopicMetadata {
-    let (zones, home) = (zones(nodes), client.kafka.brokers.zone_for(topic, named_zone));
+    let zones = zones(nodes);
+    let home = named_zone.and_then(|named| client.kafka.brokers.zone_for(topic, named));
     let partitions = topic.segment_ids().map(|id| {
         let (leader, replicas) = replicas::of(client, topic, id, (nodes, &zones), home);
         PartitionMetadata {

@@ -35,7 +35,7 @@ pub(super) fn default_factor(client: &Client) -> i16 {
 
 /// A partition's leader and its replicas, all in sync: the leader, then its followers, which Java's consumer uses only if they are
 /// listed. Others make up the number that was asked for, if any. With fewer brokers the ids repeat, since tools take an unknown id
-/// for a broker that is down. `home` is the client's zone if the topic is diskless.
+/// for a broker that is down. `home` is the zone that the client names, if the topic is diskless.
 pub(super) fn of(
     client: &Client,
     topic: &Topic,
@@ -139,8 +139,7 @@ async fn reassign_topic(
     let nodes = client.kafka.nodes(session);
     let (brokers, zones): (Vec<i32>, _) =
         (nodes.iter().map(|node| node.node_id).collect(), zones(&nodes));
-    let home = client.kafka.brokers.zone_for(&topic, "");
-    let replicas = |id| of(client, &topic, id, (&nodes[..], &zones), home).1;
+    let replicas = |id| of(client, &topic, id, (&nodes[..], &zones), None).1;
     let mut changes = Counts::new();
     let check = |one: &ReassignablePartition| -> Result<(), Failure> {
         let id = topic.segment(one.partition_index.cast_unsigned())?;

@@ -89,7 +89,6 @@ impl<'a> Fetch<'a> {
     pub(super) async fn route(&mut self) -> Vec<usize> {
         let (client, request, mut local) = (self.client, self.request, Vec::new());
         let deadline = Instant::now() + PLACING_MAX;
-        client.note_rack(&request.rack_id);
         for (name, mut due) in self.state.partitions.take_due() {
             let readable = client.readable(&name, self.state.partitions.highest(&name));
             let topic = timeout_at(deadline, readable).await.unwrap_or_else(|_| Err(late()));
@@ -138,12 +137,7 @@ impl<'a> Fetch<'a> {
                         }
                         local.push(self.open(key, id, reader, from));
                     }
-                    Ok(Route::Remote(part)) => {
-                        match client.nearer_node(topic.topic(), id, &request.rack_id) {
-                            Some(node) if self.state.try_redirect(id) => self.redirect(key, node),
-                            _ => drop(self.unasked.insert(key, part)),
-                        }
-                    }
+                    Ok(Route::Remote(part)) => drop(self.unasked.insert(key, part)),
                     Ok(Route::NotOwner(refusal)) => {
                         match self.state.to_owners.relay_or_refuse(&client.session, id, refusal) {
                             Ok(owner) => {
@@ -190,21 +184,6 @@ impl<'a> Fetch<'a> {
                 (follower, 0, true);
         }
         n
-    }
-
-    /// Sends the client to another node for a partition that is not read here. It is served here if it comes back at once.
-    fn redirect(&mut self, key: Key, preferred_read_replica: i32) {
-        self.client.kafka.metrics.zone_redirects.inc();
-        let fetched = FetchedPartition {
-            partition_index: key.1,
-            preferred_read_replica,
-            log_start_offset: -1,
-            last_stable_offset: -1,
-            high_watermark: -1,
-            ..FetchedPartition::default()
-        };
-        self.answer(key, None, PartitionAnswer { fetched, ..PartitionAnswer::default() });
-        self.is_due = true;
     }
 
     pub(super) fn fail(&mut self, key: Key, id: Option<SegmentId>, failure: Failure) {

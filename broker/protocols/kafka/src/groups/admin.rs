@@ -121,7 +121,7 @@ pub(crate) async fn list(
     request: ListGroupsRequest,
     header: &RequestHeader,
 ) -> ListGroupsResponse {
-    client.facts.lists_groups.store(true, Ordering::Relaxed);
+    client.lists_groups.store(true, Ordering::Relaxed);
     let mut groups = own_groups(&client.lent(KafkaResource::Cluster, DESCRIBE));
     if let Cow::Owned(lent) = client.lent(KafkaResource::Any(GROUP), DESCRIBE) {
         let is_allowed =

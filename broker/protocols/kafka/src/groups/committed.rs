@@ -157,7 +157,7 @@ async fn of_group(
     let gets_oldest =
         lost_commits::are_possible(client, name, request) && !has_members(client, group_id);
     let note = lost_commits::note_for(is_coordinator && !has_members(client, group_id));
-    let is_monitor = client.facts.lists_groups.load(Ordering::Relaxed);
+    let is_monitor = client.lists_groups.load(Ordering::Relaxed);
     for (Asked { topic, indexes, mut found }, offsets) in topics.into_iter().zip(offsets) {
         let (offsets, error_code) = match offsets {
             Ok(offsets) => (offsets, Code::NONE),

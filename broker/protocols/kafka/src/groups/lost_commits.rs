@@ -38,7 +38,7 @@ pub(super) fn are_possible(
 ) -> bool {
     let mut topics = asked.topics.iter().flatten().flat_map(|topic| client.name_of(&topic.name));
     topics.any(|topic| promoted_ms(client, name, &topic).is_some())
-        && (!client.facts.lists_groups.load(Ordering::Relaxed)
+        && (!client.lists_groups.load(Ordering::Relaxed)
             || subscribed(client, name, is_listed).is_empty())
 }
 

@@ -76,7 +76,7 @@ pub(super) async fn reserve_named(
         return Ok(());
     }
     let mut missing = missing(client, name, asked.topics.iter().flatten().map(|one| &one.name));
-    if !missing.is_empty() && client.facts.lists_groups.load(Ordering::Relaxed) {
+    if !missing.is_empty() && client.lists_groups.load(Ordering::Relaxed) {
         let key = (client.namespace.clone(), asked.group_id.clone());
         let read = Box::pin(of_stored_members(&client.kafka, &key));
         let of_members = client.session.in_lookup_turn(read).await?;
