@@ -52,7 +52,10 @@ use tonic::Status;
 
 use crate::{
     hooks::CoreExtension,
-    relay::{ends::RemoteEnds, references::SuspendedTopics},
+    relay::{
+        ends::RemoteEnds,
+        references::{DeliverySources, SuspendedTopics},
+    },
 };
 
 /// A stream is asked to reconnect this much earlier than necessary for it to finish before its token expires.
@@ -124,6 +127,7 @@ geminga_runtime::thread_safe! {
         /// The ends of other brokers' segments, for the readers that wait here.
         pub remote_ends: RemoteEnds,
         pub(crate) suspended_topics: SuspendedTopics,
+        pub(crate) delivery_sources: DeliverySources,
         /// Weak, since the extension holds this context. `BrokerCore` keeps it alive.
         pub extension: OnceLock<Weak<dyn CoreExtension>>,
         /// Topics whose default retention is being raised, each with the signal that their uses wait for.

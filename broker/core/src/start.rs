@@ -300,6 +300,7 @@ impl BrokerCore {
             connected: Default::default(),
             remote_ends: Default::default(),
             suspended_topics: Default::default(),
+            delivery_sources: Default::default(),
             extension: Default::default(),
             config,
         });

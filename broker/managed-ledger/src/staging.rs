@@ -4,6 +4,7 @@
 use std::{any::Any, fmt::Debug, ops::Range, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
+use crc_fast::CrcAlgorithm;
 use futures::future::BoxFuture;
 use geminga_proto::ids::{LedgerId, SegmentId, TopicId};
 
@@ -65,6 +66,14 @@ impl Reference {
         let topic = TopicId(encoded.get_u64_le());
         let reference = Self { object, object_bytes, offset, length, crc32c, topic };
         (reference.range().end <= object_bytes.into()).then_some(reference)
+    }
+
+    /// The reference to a range of this one's payload.
+    #[must_use]
+    pub fn part(self, payload: &[u8], range: Range<usize>) -> Self {
+        let (offset, length) = (self.offset + range.start as u32, range.len() as u32);
+        let crc32c = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &payload[range]) as u32;
+        Self { offset, length, crc32c, ..self }
     }
 
     #[must_use]

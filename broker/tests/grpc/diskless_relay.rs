@@ -13,10 +13,13 @@ use geminga_managed_ledger::offload::store::faulty::ObjectFault;
 use geminga_proto::{
     reason::Reason,
     v1::{
-        Batch, OpenConsume, OpenPublish, PeekRequest, PublishRequest, PullRequest, ReadFrom,
-        ReadRequest, Route, consume_reply::Reply, read_from,
+        Batch, OpenConsume, OpenPublish, OpenWork, PeekRequest, PublishRequest, PullRequest,
+        ReadFrom, ReadRequest, Record, RecordBatch, Route, SubscriptionSettings, SubscriptionType,
+        consume_reply::Reply, read_from,
     },
 };
+use geminga_pulsar::codec::pb::subscribe::Sharing;
+use prost::Message as _;
 use tokio::time::timeout;
 use tonic::Request;
 
@@ -27,7 +30,9 @@ use crate::{
         Client, Consumer, Producer, Settings, TIMEOUT, batch, fact, open_consume, reason, refused,
     },
     kafka::{self, Wire},
+    pulsar,
     reads::read_all,
+    workers::{self, Worker},
 };
 
 const TOPIC: &str = "public/default/t";
@@ -35,6 +40,8 @@ const SEGMENTS: u32 = 16;
 const BYTES: usize = 16 << 10;
 /// A twentieth of one payload.
 const FEW_BYTES: u64 = BYTES as u64 / 20;
+/// The messages of a batch that is cut.
+const CUT: usize = 8;
 
 /// Two brokers with a diskless topic.
 struct Relaying {
@@ -111,6 +118,16 @@ impl Relaying {
         }
     }
 
+    /// Publishes one batch with the messages [`text`] of 0 to [`CUT`], and two keys in turn.
+    async fn publish_to_cut(&self) {
+        let record = |number| Record { value: Some(text(number).into()), ..Record::default() };
+        let records = RecordBatch { records: (0..CUT).map(record).collect() };
+        let mut batch = batch(0, CUT as u32, records.encode_to_vec());
+        let index = batch.index.as_mut().expect("set");
+        index.key_hash = (0..CUT).map(|number| [0, u32::MAX][number % 2]).collect();
+        self.client.publisher().publish(self.publishing(batch)).await.expect("stored");
+    }
+
     fn fail_reads(&self) {
         self.zoned.bucket.faults.fail_reads(repeat_n(ObjectFault::Refused, 10_000));
     }
@@ -160,6 +177,26 @@ async fn streams_that_were_opened_before_the_policy_share_uploads_and_relay_no_p
     }
     assert!(relaying.relayed() - relayed < BATCHES as u64 * FEW_BYTES);
     assert!(relaying.objects().await - objects <= 4);
+}
+
+#[tokio::test]
+async fn batches_without_space_in_the_relay_budget_travel_whole_and_still_share_uploads() {
+    const BATCHES: u64 = 10;
+    let relaying = Relaying::start(|settings| {
+        lingers(settings);
+        // Streams to owners get a quarter of it.
+        settings.broker.limits.relay_bytes_max = 8 * BYTES as u64;
+    })
+    .await;
+    let (mut producer, _consumer) = relaying.streams(TOPIC, relaying.segment).await;
+    let objects = relaying.objects().await;
+    for number in 0..BATCHES {
+        producer.send(1, text(number as usize).repeat(3)).await;
+    }
+    for offset in 0..BATCHES {
+        assert_eq!(producer.receipt().await.base_offset, offset);
+    }
+    assert!((1..=4).contains(&(relaying.objects().await - objects)));
 }
 
 #[tokio::test]
@@ -218,20 +255,22 @@ async fn a_reference_that_cannot_be_resolved_is_refused_and_the_retry_has_the_pa
     let relaying =
         Relaying::start_ordinary(|settings| settings.broker.diskless.cache_bytes = 1_024).await;
     set_diskless(&relaying.client, "public/default", true).await;
-    relaying.fail_reads();
     let publish = async || {
         relaying.client.publisher().publish(relaying.publishing(batch(0, 1, text(1)))).await
     };
-    let mut stored = 0;
+    // The sender's first upload reads the store's marker.
     let until_followed = async {
         loop {
-            match publish().await {
-                Ok(_) => stored += 1,
-                Err(status) => return status,
+            let before = relaying.relayed();
+            let receipt = publish().await.expect("stored").into_inner().receipt.expect("there");
+            if relaying.relayed() - before < FEW_BYTES {
+                return receipt.base_offset + 1;
             }
         }
     };
-    let status = timeout(TIMEOUT, until_followed).await.expect("a refusal");
+    let stored = timeout(TIMEOUT, until_followed).await.expect("the sender follows the policy");
+    relaying.fail_reads();
+    let status = publish().await.expect_err("refused");
     assert_eq!(
         (reason(&status), &*fact(&status, "unresolved_reference")),
         (Reason::SegmentFenced, "true")
@@ -329,4 +368,84 @@ async fn amqp_publishes_with_confirms_share_uploads_and_relay_no_payload() {
     assert!((1..FEW_BYTES).contains(&(relaying.relayed() - relayed)));
     assert!(relaying.objects().await - objects <= 4);
     assert!(wire.get(2, "q").await == Ok(format!("1:{}", bodies[0])));
+}
+
+#[tokio::test]
+async fn a_worker_that_takes_a_native_and_a_kafka_batch_one_by_one_relays_no_value() {
+    let relaying = Relaying::start(|settings| kafka::listens(&mut settings.broker)).await;
+    let (client, partition) = (&relaying.client, relaying.segment as i32);
+    // With a subscription, the owner keeps new batches in memory.
+    let (segment, route) = (relaying.segment, Route::Relay.into());
+    let open = OpenConsume { segment, route, ..open_consume(TOPIC, "idle") };
+    let _idle = client.open_consumer(open).await.expect("relayed");
+    let before = relaying.relayed();
+    relaying.publish_to_cut().await;
+    let values = Vec::from_iter((CUT..2 * CUT).map(text));
+    let produced = kafka::plain(&Vec::from_iter(values.iter().map(String::as_str)));
+    let mut wire = Wire::to(relaying.zoned.broker(0)).await;
+    assert_eq!(wire.produce("t", partition, produced).await, (Code::NONE, CUT as i64));
+
+    let open = OpenWork { topic: TOPIC.into(), ..workers::shared(1) };
+    let (mut worker, mut taken) = (Worker::open(client, open).await.expect("opened"), Vec::new());
+    for _ in 0..2 * CUT {
+        let job = worker.start().await;
+        worker.accept(&job).await;
+        taken.push(job.message.value.expect("there"));
+    }
+    taken.sort();
+    assert!(taken == Vec::from_iter((0..2 * CUT).map(text)));
+    assert!((1..CUT as u64 * FEW_BYTES).contains(&(relaying.relayed() - before)));
+}
+
+#[tokio::test]
+async fn a_key_shared_consumer_that_gets_some_messages_of_a_batch_relays_no_value() {
+    for short_deliveries in [false, true] {
+        let relaying = Relaying::start(|_| {}).await;
+        let r#type = SubscriptionType::KeyShared.into();
+        let open = OpenConsume {
+            segment: relaying.segment,
+            route: Route::Relay.into(),
+            settings: Some(SubscriptionSettings { r#type, ..SubscriptionSettings::default() }),
+            short_deliveries,
+            ..open_consume(TOPIC, "s")
+        };
+        let mut consumer = relaying.client.open_consumer(open).await.expect("relayed");
+        let before = relaying.relayed();
+        relaying.publish_to_cut().await;
+        consumer.credit(CUT as u64 / 2, 1 << 40).await;
+        let mut count = 0;
+        while count < CUT / 2 {
+            let Ok(Some(Reply::Delivery(part))) = consumer.reply().await else {
+                panic!("not a delivery")
+            };
+            let records = RecordBatch::decode(part.payload).expect("native").records;
+            let values = Vec::from_iter(records.into_iter().filter_map(|record| record.value));
+            let offsets = part.deliver.iter().flat_map(|range| range.first..=range.last);
+            assert!(values == Vec::from_iter(offsets.map(|offset| text(offset as usize))));
+            count += values.len();
+        }
+        assert!((1..FEW_BYTES).contains(&(relaying.relayed() - before)));
+    }
+}
+
+#[tokio::test]
+async fn a_pulsar_consumer_of_a_kafka_batch_relays_no_value() {
+    let relaying = Relaying::start(|settings| {
+        kafka::listens(&mut settings.broker);
+        pulsar::listens(&mut settings.broker);
+    })
+    .await;
+    let topic = format!("persistent://{TOPIC}-partition-{}", relaying.segment);
+    let mut consumer = pulsar::client::Wire::to(relaying.zoned.broker(0)).await;
+    let subscribe = pulsar::client::consumer(0, &topic, Sharing::Shared);
+    consumer.subscribe(&subscribe, CUT as u32).await.expect("relayed");
+
+    let (before, values) = (relaying.relayed(), Vec::from_iter((0..CUT).map(text)));
+    let produced = kafka::plain(&Vec::from_iter(values.iter().map(String::as_str)));
+    let mut wire = Wire::to(relaying.zoned.broker(0)).await;
+    assert_eq!(wire.produce("t", relaying.segment as i32, produced).await, (Code::NONE, 0));
+    for value in values {
+        assert!(consumer.receive().await.body == value);
+    }
+    assert!((1..FEW_BYTES).contains(&(relaying.relayed() - before)));
 }

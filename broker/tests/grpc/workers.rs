@@ -33,15 +33,15 @@ use crate::{
 
 const TOPIC: &str = "public/default/jobs";
 
-struct Job {
+pub(crate) struct Job {
     number: u64,
     /// Its segment, handle and offset.
     id: HeldJobs,
     delivery: Delivery,
-    message: Message,
+    pub(crate) message: Message,
 }
 
-struct Worker {
+pub(crate) struct Worker {
     frames: mpsc::Sender<WorkFrame>,
     replies: Streaming<WorkReply>,
     jobs: VecDeque<Job>,
@@ -70,7 +70,7 @@ fn open_as(kind: SubscriptionType, instance: u64) -> OpenWork {
     }
 }
 
-fn shared(instance: u64) -> OpenWork {
+pub(crate) fn shared(instance: u64) -> OpenWork {
     open_as(SubscriptionType::Shared, instance)
 }
 
@@ -90,7 +90,7 @@ async fn publish(client: &Client, segment: u32, count: usize) {
 }
 
 impl Worker {
-    async fn open(client: &Client, open: OpenWork) -> Result<Self, Status> {
+    pub(crate) async fn open(client: &Client, open: OpenWork) -> Result<Self, Status> {
         let (frames, outbound) = mpsc::channel(64);
         let call =
             WorkersClient::new(client.channel.clone()).work(ReceiverStream::new(outbound)).await;
@@ -149,7 +149,7 @@ impl Worker {
         }
     }
 
-    async fn start(&mut self) -> Job {
+    pub(crate) async fn start(&mut self) -> Job {
         let job = self.receive().await;
         self.send(Frame::Flow(Flow { started: one(job.number), ..free(0) })).await;
         job
@@ -177,7 +177,7 @@ impl Worker {
         }
     }
 
-    async fn accept(&mut self, job: &Job) {
+    pub(crate) async fn accept(&mut self, job: &Job) {
         assert_eq!(self.try_accept(&job.id).await.refused, []);
     }
 }

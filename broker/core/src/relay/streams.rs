@@ -167,7 +167,7 @@ where
         let (peers, tenant) = way.clone();
         let open = async move {
             let mut client = peers.subscriber(&address, &tenant).await?;
-            let replies = client.consume(agreement.mark(frames)).await;
+            let replies = client.consume(agreement.mark_for(id, frames)).await;
             replies.map(tonic::Response::into_inner).map_err(|s| peers.failed(&address, &s))
         };
         open.boxed()

@@ -173,9 +173,15 @@ fn key(reference: &Reference) -> PayloadKey {
 
 impl Contents {
     fn holder(&self, reference: &Reference) -> Option<Block> {
-        [Block::whole(reference), Block::of(reference)]
-            .into_iter()
-            .find(|it| self.blocks.contains_key(it))
+        let place = Block::of(reference);
+        let exact =
+            [Block::whole(reference), place].into_iter().find(|it| self.blocks.contains_key(it));
+        // A reference may name a part of a payload that is kept without its object.
+        exact.or_else(|| {
+            let (nearest, _) =
+                self.blocks.range(..=Block { end: u64::MAX, ..place }).next_back()?;
+            nearest.covers(place).then_some(*nearest)
+        })
     }
 
     fn payload(&self, reference: &Reference) -> Option<Bytes> {
@@ -309,6 +315,16 @@ mod tests {
         assert_eq!(cache.find(TOPIC, b"payload"), Some(equal));
         cache.forget(&equal);
         assert_eq!(cache.find(TOPIC, b"payload"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_part_of_a_payload_is_served_without_its_object() {
+        let cache = cache(20_000);
+        let reference = Reference { object_bytes: 100, offset: 10, ..alone(1, b"payload") };
+        cache.insert(Block::of(&reference), "payload".into(), Keep::Recent, &[reference]);
+        let part = reference.part(b"payload", 3..7);
+        assert_eq!((cache.payload(&part), part.crc32c), (Some("load".into()), crc32c(b"load")));
+        assert_eq!(cache.payload(&Reference { length: 5, ..part }), None);
     }
 
     #[tokio::test(start_paused = true)]

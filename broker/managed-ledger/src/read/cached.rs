@@ -90,6 +90,10 @@ impl View {
         Some(batch)
     }
 
+    pub(crate) fn cached_batch(&self, offset: Offset) -> Option<Arc<StoredBatch>> {
+        self.tail.get(offset)
+    }
+
     fn collect_tail(&self, read: &mut Collected) {
         while let Some(batch) = self.next_at_tail(&mut read.quota, |_| true) {
             read.tail.push(batch);

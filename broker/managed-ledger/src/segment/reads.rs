@@ -205,6 +205,12 @@ impl ManagedLedger {
         self.shared.view.stored_run(from, until).await
     }
 
+    /// The batch with this offset as it is stored, if the tail cache has it. It counts as no read, and may be of an aborted transaction.
+    #[must_use]
+    pub fn cached_batch(&self, offset: Offset) -> Option<Arc<StoredBatch>> {
+        self.shared.view.cached_batch(offset)
+    }
+
     /// Estimates the size of the batch at `from` by its ledger's average and by the last fetch; 0 if the tail cache has it.
     #[must_use]
     pub fn uncached_batch_bytes(&self, from: Offset) -> u64 {

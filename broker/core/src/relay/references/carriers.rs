@@ -4,8 +4,9 @@ use bytes::Bytes;
 use geminga_proto::{
     internal::v1::{KafkaBatch, SegmentReply, SegmentRequest, segment_request::Verb},
     v1::{
-        ConsumeReply, PeekRequest, PeekResponse, PublishFrame, PublishRequest, PublishResponse,
-        PullRequest, PullResponse, SettleRequest, SettleResponse, consume_reply, publish_frame,
+        ConsumeReply, Delivery, PeekRequest, PeekResponse, PublishFrame, PublishRequest,
+        PublishResponse, PullRequest, PullResponse, SettleRequest, SettleResponse, consume_reply,
+        publish_frame,
     },
 };
 
@@ -13,6 +14,11 @@ use geminga_proto::{
 pub trait PayloadCarrier: prost::Message + 'static {
     /// A request or a frame has at most one.
     fn payloads(&mut self) -> impl Iterator<Item = &mut Bytes> {
+        self.deliveries().map(|delivery| &mut delivery.payload)
+    }
+
+    /// For a reply: the deliveries, which have all of its payloads.
+    fn deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
         std::iter::empty()
     }
 
@@ -43,12 +49,12 @@ impl PayloadCarrier for PublishFrame {
 
 /// No reply overtakes: a pong tells a consumer that all earlier deliveries have arrived.
 impl PayloadCarrier for ConsumeReply {
-    fn payloads(&mut self) -> impl Iterator<Item = &mut Bytes> {
-        let payload = match &mut self.reply {
-            Some(consume_reply::Reply::Delivery(delivery)) => Some(&mut delivery.payload),
+    fn deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        let delivery: Option<&mut Delivery> = match &mut self.reply {
+            Some(consume_reply::Reply::Delivery(delivery)) => Some(delivery),
             _ => None,
         };
-        payload.into_iter()
+        delivery.into_iter()
     }
 }
 
@@ -65,14 +71,14 @@ impl PayloadCarrier for PublishRequest {
 }
 
 impl PayloadCarrier for PullResponse {
-    fn payloads(&mut self) -> impl Iterator<Item = &mut Bytes> {
-        self.deliveries.iter_mut().map(|delivery| &mut delivery.payload)
+    fn deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.deliveries.iter_mut()
     }
 }
 
 impl PayloadCarrier for PeekResponse {
-    fn payloads(&mut self) -> impl Iterator<Item = &mut Bytes> {
-        self.deliveries.iter_mut().map(|delivery| &mut delivery.payload)
+    fn deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.deliveries.iter_mut()
     }
 }
 
@@ -91,9 +97,8 @@ impl PayloadCarrier for SegmentRequest {
 }
 
 impl PayloadCarrier for SegmentReply {
-    fn payloads(&mut self) -> impl Iterator<Item = &mut Bytes> {
-        let deliveries = self.log_read.iter_mut().flat_map(|read| &mut read.deliveries);
-        deliveries.map(|delivery| &mut delivery.payload)
+    fn deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.log_read.iter_mut().flat_map(|read| &mut read.deliveries)
     }
 }
 

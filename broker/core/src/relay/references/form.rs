@@ -4,14 +4,18 @@
 //! any bytes that do not begin with MAGIC      the payload
 //! MAGIC 0 payload                             a payload that begins with MAGIC
 //! MAGIC 1 reference                           the place of the payload in a staging object
+//! MAGIC 2 reference pieces                    a payload that shares pieces with the bytes at that place
 //! ```
 
 use bytes::{Buf, Bytes};
 use geminga_managed_ledger::staging::Reference;
 
+use super::pieces;
+
 const MAGIC: &[u8] = b"\xffgeminga";
 const ESCAPED: u8 = 0;
 const REFERENCE: u8 = 1;
+const PIECES: u8 = 2;
 
 /// A field begins with the magic bytes, and has none of the forms.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,12 +32,20 @@ pub(super) fn write(payload: &mut Bytes, reference: Option<Reference>) {
     }
 }
 
+/// The field for a payload that is [described](pieces::describe) by the bytes at the reference.
+pub(super) fn of_pieces(reference: Reference, pieces: &[u8]) -> Bytes {
+    [MAGIC, &[PIECES], &reference.encode(), pieces].concat().into()
+}
+
 /// The reference in a field; none if the field has the payload.
 pub(super) fn reference_in(field: &[u8]) -> Result<Option<Reference>, MalformedField> {
     match field.strip_prefix(MAGIC) {
         None | Some([ESCAPED, ..]) => Ok(None),
         Some([REFERENCE, encoded @ ..]) => {
             Reference::decode(encoded).map(Some).ok_or(MalformedField)
+        }
+        Some([PIECES, rest @ ..]) => {
+            rest.get(..Reference::BYTES).and_then(Reference::decode).map(Some).ok_or(MalformedField)
         }
         Some(_) => Err(MalformedField),
     }
@@ -45,7 +57,13 @@ pub(super) fn read(
     resolved: &mut impl Iterator<Item = Bytes>,
 ) -> Result<(), MalformedField> {
     if reference_in(field)?.is_some() {
-        *field = resolved.next().ok_or(MalformedField)?;
+        let staged = resolved.next().ok_or(MalformedField)?;
+        *field = match &field[MAGIC.len()..] {
+            [PIECES, rest @ ..] => {
+                pieces::assemble(&rest[Reference::BYTES..], &staged).ok_or(MalformedField)?
+            }
+            _ => staged,
+        };
     } else if field.starts_with(MAGIC) {
         field.advance(MAGIC.len() + 1);
     }
@@ -96,11 +114,22 @@ mod tests {
             prop_assert_eq!(read(&mut field, &mut resolved), Ok(()));
             prop_assert_eq!(field, payload);
         }
+
+        #[test]
+        fn a_payload_with_a_piece_of_a_staged_one_arrives(before in payloads(), after in payloads()) {
+            let (staged, sent) = (Bytes::from_iter(0..=u8::MAX), reference(1));
+            let payload = [&before[..], &staged[50..150], &after[..]].concat();
+            let (range, pieces) = pieces::describe(&payload, &staged, [(before.len(), 50)]).unwrap();
+            let mut field = of_pieces(sent, &pieces);
+            prop_assert_eq!(reference_in(&field), Ok(Some(sent)));
+            prop_assert_eq!(read(&mut field, &mut std::iter::once(staged.slice(range))), Ok(()));
+            prop_assert_eq!(field, payload);
+        }
     }
 
     #[test]
     fn a_field_with_the_magic_bytes_and_no_known_form_is_refused() {
-        for rest in [&[][..], &[2, 0], &[REFERENCE, 0]] {
+        for rest in [&[][..], &[3, 0], &[PIECES, 0], &[REFERENCE, 0]] {
             assert_eq!(reference_in(&[MAGIC, rest].concat()), Err(MalformedField));
         }
     }

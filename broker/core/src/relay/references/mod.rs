@@ -12,6 +12,8 @@ mod carriers;
 mod form;
 mod overlap;
 mod peer;
+mod pieces;
+mod sources;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -31,6 +33,7 @@ use tokio::time::Instant;
 use tonic::{Request, metadata::MetadataMap};
 
 use self::overlap::{FrameStep, in_order};
+pub(crate) use self::sources::DeliverySources;
 pub use self::{
     carriers::PayloadCarrier,
     peer::{RESOLVE_MAX, ReferencePeer},
@@ -43,6 +46,8 @@ use crate::{
 
 /// Its value is the id of the topic that the replies are about.
 const HEADER: &str = "geminga-references";
+/// Its value is the number of their segment, if they are deliveries.
+const SEGMENT_HEADER: &str = "geminga-references-segment";
 /// The fact in the refusal for a reference that could not be resolved.
 const UNRESOLVED: &str = "unresolved_reference";
 /// After such a refusal the topic's payloads travel whole for this long, so that a retry does not fail in the same way.
@@ -136,11 +141,20 @@ impl ReferenceAgreement {
         request
     }
 
+    /// Marks a request for deliveries of this segment.
+    pub(super) fn mark_for<T>(self, id: SegmentId, mut request: Request<T>) -> Request<T> {
+        if self.0.is_some() {
+            request.metadata_mut().insert(SEGMENT_HEADER, id.segment.into());
+        }
+        self.mark(request)
+    }
+
     pub(super) fn owner(self, shared: &SharedContext, address: &str) -> Option<ReferencePeer> {
         self.0.map(|topic| ReferencePeer::owner(shared, address, topic))
     }
 
-    /// The frames of a publish stream, as its owner gets them.
+    /// The frames of a publish stream, as its owner gets them. A payload that the budget has no space for travels whole: staged
+    /// one at a time, each would wait for an upload of its own.
     pub(super) fn stage_frames<I: Stream<Item = Result<PublishFrame, Refusal>> + Unpin>(
         self,
         shared: SharedContext,
@@ -150,8 +164,10 @@ impl ReferenceAgreement {
         let (budget, limits) = (shared.relay_bytes.to_owner.clone(), &shared.config.limits);
         let (window_bytes, batch_bytes_max) = (limits.publish_window_bytes, limits.batch_bytes_max);
         let charge = move |bytes| try_charge(&tenant, &budget, bytes);
-        in_order(frames, window_bytes, charge, move |frame| {
-            self.step(&shared, id, frame, batch_bytes_max)
+        in_order(frames, window_bytes, charge.clone(), move |frame| {
+            // The owner refuses a larger one.
+            let fits = |bytes: u64| bytes <= batch_bytes_max && charge(bytes).is_some();
+            self.step(&shared, id, frame, fits)
         })
     }
 
@@ -164,7 +180,7 @@ impl ReferenceAgreement {
         let (bytes_max, metric) =
             (shared.config.limits.connection_bytes_max, shared.metrics.relayed_bytes.clone());
         let step =
-            move |(id, batch): (SegmentId, KafkaBatch)| self.step(&shared, id, batch, u64::MAX);
+            move |(id, batch): (SegmentId, KafkaBatch)| self.step(&shared, id, batch, |_| true);
         // Staging has no errors.
         let staged = in_order(batches.map(Ok), bytes_max, |_| Some(()), step);
         staged.filter_map(|batch| std::future::ready(batch.ok())).inspect(move |sent| {
@@ -172,19 +188,19 @@ impl ReferenceAgreement {
         })
     }
 
-    /// A payload above `bytes_max` is not uploaded, since its owner will refuse it.
+    /// A payload is uploaded only if its size `fits`.
     fn step<F: PayloadCarrier>(
         self,
         shared: &SharedContext,
         id: SegmentId,
         mut frame: F,
-        bytes_max: u64,
+        fits: impl FnOnce(u64) -> bool,
     ) -> FrameStep<F> {
         if self.0.is_none() {
             return FrameStep::Ready(frame);
         }
-        let is_staged = (PAYLOAD_BYTES_MIN as u64..=bytes_max).contains(&payload_bytes(&mut frame));
-        if !is_staged || !shared.uses_references(id.topic) {
+        let bytes = payload_bytes(&mut frame);
+        if bytes < PAYLOAD_BYTES_MIN as u64 || !shared.uses_references(id.topic) || !fits(bytes) {
             frame.payloads().for_each(|payload| form::write(payload, None));
             return FrameStep::Ready(frame);
         }
@@ -216,7 +232,7 @@ where
     }
     shared.metrics.relayed_bytes.inc_by(payload_bytes(request.get_mut()));
     let note = |refusal: &Refusal| shared.note_relay_refusal(id.topic, refusal);
-    let mut reply = call(agreement.mark(request)).await.inspect_err(note)?;
+    let mut reply = call(agreement.mark_for(id, request)).await.inspect_err(note)?;
     shared.metrics.relayed_bytes.inc_by(payload_bytes(&mut reply));
     if let Some(owner) = agreement.owner(shared, address) {
         Box::pin(owner.resolve_reply(&mut reply)).await.inspect_err(note)?;

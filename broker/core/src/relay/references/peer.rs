@@ -7,15 +7,19 @@ use geminga_auth::calling_broker;
 use geminga_base::errors::Refusal;
 use geminga_connections::{limits::TenantAccount, listener::Connection};
 use geminga_managed_ledger::staging::{PAYLOAD_BYTES_MIN, Purpose, Reference};
-use geminga_proto::{ids::TopicId, reason::Reason};
+use geminga_proto::{
+    ids::{SegmentId, TopicId},
+    reason::Reason,
+};
 use geminga_runtime::budget::ByteBudget;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::metadata::MetadataMap;
 
 use super::{
-    HEADER, PayloadCarrier, UNRESOLVED,
+    HEADER, PayloadCarrier, SEGMENT_HEADER, UNRESOLVED,
     form::{self, MalformedField},
     overlap::{FrameStep, in_order},
+    payload_bytes, sources,
 };
 use crate::{context::SharedContext, relay::streams::try_charge};
 
@@ -30,6 +34,8 @@ pub struct ReferencePeer {
     /// None if it is not registered.
     address: Option<Arc<str>>,
     topic: TopicId,
+    /// The segment whose deliveries it has asked for.
+    segment: Option<u32>,
 }
 
 impl ReferencePeer {
@@ -54,23 +60,34 @@ impl ReferencePeer {
             let members = shared.ownership.members();
             members.with(|view| view.brokers.get(&name).map(|it| Arc::from(it.address.as_str())))
         });
-        Ok(Some(Self { shared: Arc::clone(shared), address, topic }))
+        let segment = headers.get(SEGMENT_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+        Ok(Some(Self { shared: Arc::clone(shared), address, topic, segment }))
     }
 
     /// The owner that this broker has called.
     pub(in crate::relay) fn owner(shared: &SharedContext, address: &str, topic: TopicId) -> Self {
-        Self { shared: Arc::clone(shared), address: Some(address.into()), topic }
+        Self { shared: Arc::clone(shared), address: Some(address.into()), topic, segment: None }
     }
 
-    /// Prepares a reply for the peer, if there is one: a payload that is known to be in a staging object gives way to its reference.
+    /// Prepares a reply for the peer, if there is one: bytes that are known to be in a staging object give way to their reference.
     pub fn refer<M: PayloadCarrier>(peer: Option<&Self>, mut reply: M) -> M {
-        let Some(Self { shared, topic, .. }) = peer else { return reply };
-        let staging = shared.ownership.managed().staging();
-        for payload in reply.payloads() {
-            let is_worth = payload.len() >= PAYLOAD_BYTES_MIN && shared.is_diskless_id(*topic);
-            let reference =
-                staging.filter(|_| is_worth).and_then(|it| it.find(*topic, &payload[..]));
-            form::write(payload, reference);
+        let Some(Self { shared, topic, segment, .. }) = peer else { return reply };
+        let id = segment.map(|segment| SegmentId { topic: *topic, segment });
+        // A reference with pieces may be longer than its payload, and the peer limits their sum.
+        let mut spare = referred_bytes_max(shared).saturating_sub(payload_bytes(&mut reply));
+        for delivery in reply.deliveries() {
+            let bytes = delivery.payload.len();
+            let is_worth = bytes >= PAYLOAD_BYTES_MIN && shared.is_diskless_id(*topic);
+            let staging = shared.ownership.managed().staging().filter(|_| is_worth);
+            let reference = staging.and_then(|it| it.find(*topic, &delivery.payload));
+            if let (None, Some(staging), Some(id)) = (reference, staging, id)
+                && let Some((part, pieces)) = sources::describe(shared, &**staging, id, delivery)
+                && let Some(left) = (spare + bytes as u64).checked_sub(part.length.into())
+            {
+                (spare, delivery.payload) = (left, form::of_pieces(part, &pieces));
+            } else {
+                form::write(&mut delivery.payload, reference);
+            }
         }
         reply
     }
@@ -171,8 +188,7 @@ impl ReferencePeer {
         for field in message.payloads() {
             references.extend(form::reference_in(field).map_err(malformed)?);
         }
-        // A read ends with the batch that exceeds its limit.
-        if bytes_of(&references) > 2 * self.shared.config.limits.frame_bytes_max() as u64 {
+        if bytes_of(&references) > referred_bytes_max(&self.shared) {
             return Err(unresolved("it is too large"));
         }
         Ok(references)
@@ -204,6 +220,11 @@ fn put_back<M: PayloadCarrier>(
 ) -> Result<(), Refusal> {
     let mut resolved = resolved.into_iter();
     message.payloads().try_for_each(|field| form::read(field, &mut resolved)).map_err(malformed)
+}
+
+/// The most bytes behind the references of one message. A read ends with the batch that exceeds its limit.
+fn referred_bytes_max(shared: &SharedContext) -> u64 {
+    2 * shared.config.limits.frame_bytes_max() as u64
 }
 
 fn bytes_of(references: &[Reference]) -> u64 {
