@@ -1,9 +1,12 @@
-//! Comments cite the rules of the replication protocol by their codes, as in "EC5". Each code is defined in
-//! `docs/internals/protocol.md` or `docs/internals/diskless.md`, and once.
+//! Comments cite the rules of the replication protocol by their codes, as in "EC5". Each code is defined once,
+//! in a crate's `DESIGN.md` or a page of `docs/internals`.
 
 mod repository;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use repository::{files, read};
 
@@ -49,10 +52,14 @@ fn comment<'a>(line: &'a str, mark: &str) -> &'a str {
 
 #[test]
 fn every_rule_that_is_cited_is_defined_once() {
-    let pages = ["docs/internals/protocol.md", "docs/internals/diskless.md"];
-    let page = pages.map(|path| read(Path::new(path))).concat();
+    let is_design = |path: &PathBuf| {
+        path.ends_with("DESIGN.md")
+            || (path.starts_with("docs/internals") && mark(path) == Some(""))
+    };
+    let pages: Vec<String> =
+        files().into_iter().filter(is_design).map(|path| read(&path)).collect();
     let mut defined: BTreeMap<&str, usize> = BTreeMap::new();
-    for code in page.split("**").filter(|bold| is_code(bold)) {
+    for code in pages.iter().flat_map(|page| page.split("**")).filter(|bold| is_code(bold)) {
         *defined.entry(code).or_default() += 1;
     }
     let repeated = defined.iter().filter(|(_, times)| **times > 1);
@@ -71,6 +78,6 @@ fn every_rule_that_is_cited_is_defined_once() {
             }
         }
     }
-    assert!(wrong.is_empty(), "docs/internals lacks rules:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "the design lacks rules:\n{}", wrong.join("\n"));
     assert!(cited > 1_000, "only {cited} citations: they are not found any more");
 }
