@@ -273,6 +273,11 @@ spec:
                       is named broker.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
+                  preferClientZone:
+                    description: |-
+                      Whether the listeners' Services send a client to a broker of its own zone, if that has one. It keeps the payloads of diskless
+                      topics in their zone, and needs Kubernetes 1.31. Brokers are then loaded as unevenly as the clients are spread.
+                    type: boolean
                   replicas:
                     default: 1
                     description: >-
@@ -1122,6 +1127,12 @@ spec:
                     type: integer
                   deliverRatesPerSegment:
                     description: Whether the delivery rates of this level count once for each segment of a topic.
+                    nullable: true
+                    type: boolean
+                  diskless:
+                    description: >-
+                      Whether payloads go straight to object storage, which the cluster must have.
+                      That lowers the cost, and raises the latency.
                     nullable: true
                     type: boolean
                   offloadAboveBytes:

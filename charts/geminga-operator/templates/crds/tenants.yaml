@@ -160,6 +160,12 @@ spec:
                     description: Whether the delivery rates of this level count once for each segment of a topic.
                     nullable: true
                     type: boolean
+                  diskless:
+                    description: >-
+                      Whether payloads go straight to object storage, which the cluster must have.
+                      That lowers the cost, and raises the latency.
+                    nullable: true
+                    type: boolean
                   offloadAboveBytes:
                     description: >-
                       Closed ledgers are offloaded, oldest first, while bookies hold more than this
