@@ -599,7 +599,7 @@ pub fn object_store_vote(purpose: &str, broker: &str) -> Key {
     key(format!("object-stores/{}/{}", escape(purpose), escape(broker)))
 }
 
-/// The generation and the floor of staging objects (DL3). Never deleted.
+/// The generation and the lower bound of staging objects (DL3). Never deleted.
 #[must_use]
 pub fn staging_state() -> Key {
     key("staging/state".to_owned())

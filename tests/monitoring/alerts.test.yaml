@@ -1009,7 +1009,7 @@ tests:
   - name: a pin is two hours old
     interval: 1m
     input_series:
-      - series: geminga_broker_staging_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+      - series: geminga_diskless_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
         values: 0+60x120
     alert_rule_test:
       - alertname: GemingaStagingObjectsHeld
@@ -1023,7 +1023,7 @@ tests:
   - name: pins end after half an hour
     interval: 1m
     input_series:
-      - series: geminga_broker_staging_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+      - series: geminga_diskless_pin_age_seconds{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
         values: 0+60x30 0+60x30
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertname="GemingaStagingObjectsHeld", alertstate="firing"}[1d])

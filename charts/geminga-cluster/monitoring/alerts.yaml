@@ -457,7 +457,7 @@ groups:
           runbook: docs/operate/alerts.md#gemingastagedpayloadsunreadable
 
       - alert: GemingaStagingObjectsHeld
-        expr: max by (geminga_cluster) (geminga_broker_staging_pin_age_seconds{geminga_cluster=~".*"}) > 3600
+        expr: max by (geminga_cluster) (geminga_diskless_pin_age_seconds{geminga_cluster=~".*"}) > 3600
         for: 15m
         labels: {severity: warning}
         annotations:

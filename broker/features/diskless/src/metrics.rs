@@ -23,10 +23,10 @@ geminga_runtime::metrics! {
             duration_histogram();
         pub peer_reads: Counter = "geminga_diskless_peer_reads", "Requests for payloads to another broker, because the object store failed or was slow";
         pub failed_reads: Counter = "geminga_diskless_failed_reads", "Reads of staged payloads that failed";
-        pub pin_age: Gauge = "geminga_broker_staging_pin_age_seconds", "Time for which the oldest ledger with references has kept staging objects from being deleted; 0 on all brokers but the one that deletes them"; // DL3
-        pub objects_deleted: Counter = "geminga_broker_staging_objects_deleted", "Staging objects deleted";
+        pub pin_age: Gauge = "geminga_diskless_pin_age_seconds", "Time for which the oldest ledger with references has kept staging objects from being deleted; 0 on all brokers but the one that deletes them"; // DL3
+        pub objects_deleted: Counter = "geminga_diskless_objects_deleted", "Staging objects deleted";
         /// The next round retries.
-        pub collection_failures: Counter = "geminga_broker_staging_collection_failures", "Failed rounds of the deletion of staging objects";
+        pub collection_failures: Counter = "geminga_diskless_collection_failures", "Failed rounds of the deletion of staging objects";
     }
     init = Self::start_at_zero;
 }

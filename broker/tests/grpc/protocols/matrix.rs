@@ -134,7 +134,9 @@ impl Scenario {
     fn messages(self, writer: Protocol, schema: Option<u32>, padding: usize) -> Vec<(Sent, Fate)> {
         let says = |what: &str| {
             let text = format!("{writer:?} {what}");
-            let padded = text.clone() + &".".repeat(padding);
+            // Kafka's writer compresses, so the padding must not repeat itself.
+            let numbers = (1_u32..).map(|n| format!("{:08x}", n.wrapping_mul(0x9e37_79b9)));
+            let padded = text.clone() + &String::from_iter(numbers.take(padding / 8));
             match schema {
                 None => Sent::of(padded),
                 Some(_) => Sent { schema, key: (padding > 0).then_some(padded), ..Sent::of(text) },
