@@ -237,10 +237,8 @@ impl Broker {
 async fn the_ledgers_of_a_broker_read_each_staging_object_once_and_write_no_parts() {
     let broker = Broker::new().await;
     broker.until(Stage::Uploaded, 0..SEGMENTS).await;
-    assert_eq!(
-        (broker.staging.reads.lock().len() as u64, broker.staging.reads_max()),
-        (OBJECTS, 1)
-    );
+    assert_eq!(broker.staging.reads.lock().len() as u64, OBJECTS);
+    assert_eq!(broker.staging.reads_max(), 1);
     let objects = broker.row(0).await.offload.expect("uploaded").objects;
     assert!(objects.len() == 2 && objects.iter().all(|object| object.bytes <= 1 << 20));
     broker.check_consolidated().await;
