@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn every_default_is_valid_as_it_is_shown() {
-        for (name, default, _) in KNOWN {
-            let default = default.unwrap_or("1");
+        for (name, default, values) in KNOWN {
+            let default = default.unwrap_or(if matches!(values, Flag) { "true" } else { "1" });
             assert_eq!(checked(name, default).as_deref(), Ok(default), "{name}");
         }
     }
