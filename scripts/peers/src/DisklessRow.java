@@ -44,7 +44,7 @@ final class DisklessRow {
         try (Server gateway = new Server(); Server front = new Server(); Cluster ours = new Cluster(); Cluster kafka = new Cluster()) {
             store = new SlowStore(gateway, front);
             Map<String, String> environment = new HashMap<>(store.environment());
-            environment.put("GEMINGA_DISKLESS_LEDGER_MS", (LEAD + disklessSeconds + IDLE + MARGIN) + "s");
+            environment.put("GEMINGA_DISKLESS_LEDGER_MS", Long.toString(ledgerMillis()));
             environment.put("GEMINGA_BACKUP_URL", "file://" + gateway.directory); // backups are not the topic's requests
             new GemingaNodes(options.executable(), ours, environment).start();
             if (!isWhole) {
@@ -68,6 +68,16 @@ final class DisklessRow {
         }
     }
 
+    private long ledgerMillis() {
+        return 1000L * (LEAD + disklessSeconds + IDLE + MARGIN);
+    }
+
+    /** Brokers close ledgers when the wall clock is at a multiple of their age, and a run must fit between two such times. */
+    private void awaitNewLedgers() throws InterruptedException {
+        long passed = System.currentTimeMillis() % ledgerMillis();
+        if (passed > 1000L * MARGIN / 2) Thread.sleep(ledgerMillis() - passed);
+    }
+
     private static String title(int kib) {
         return "diskless, " + Rounds.text(RATE) + " batches/s of " + kib + " KiB";
     }
@@ -82,6 +92,7 @@ final class DisklessRow {
 
     private Map<Figure, Double> steady(Cluster cluster, Kind kind, int size, int seconds) throws Exception {
         Cluster.awaitSpace((long) RATE * (LEAD + seconds) * size / Steady.VALUE_BYTES);
+        if (kind == Kind.DISKLESS) awaitNewLedgers();
         try (Topic topic = new Topic(cluster, kind)) {
             double uploads = cluster.metrics().getOrDefault(UPLOADS, 0.0);
             Load.Cost cost;
