@@ -168,6 +168,12 @@ async fn data_of_a_standalone_with_the_publishers_of_delayed_messages_opens_whol
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_a_standalone_with_references_to_staging_objects_opens_whole() {
+    let directory = samples::DISKLESS.unpacked();
+    compare(&samples::DISKLESS, &Server::standalone(directory.path()).await.expect("it opens"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_of_a_standalone_with_default_retentions_and_schema_metadata_opens_whole() {
     let directory = samples::RETENTION.unpacked();
     compare(&samples::RETENTION, &Server::standalone(directory.path()).await.expect("it opens"));

@@ -123,6 +123,8 @@ pub(crate) const FOREIGN: Sample = sample!("6286b71", "foreign");
 pub(crate) const EXACT: Sample = sample!("9387702", "exact");
 /// Delayed AMQP messages that name their publishers, of the same level, and a DENY entry that keeps one from its queue.
 pub(crate) const PUBLISHER: Sample = sample!("7533afc", "publisher");
+/// References, their staging objects and their pin, of the same level.
+pub(crate) const DISKLESS: Sample = sample!("96250e2", "diskless");
 
 const BLOCK: usize = 512;
 static ZEROES: [u8; 256 * 1024] = [0; 256 * 1024];
