@@ -147,10 +147,13 @@ fn diskless(
     let by_age = cycles(count, LINGER_SECONDS, batches);
     let objects = by_age.max(bytes / OBJECT_BYTES).min(batches);
     let batches_each = batches / objects;
-    // The uploader has the object. Each other broker that owns or serves a part of it gets it.
-    let ends = distinct(segments, batches_each) * (1.0 + fan_out);
-    let readers = distinct(count, ends) * (1.0 - 1.0 / count);
-    let passes = count.min(segments).max(segments / LEDGERS_PER_PASS);
+    // An object has only segments of its uploader's group, which is one broker in each zone.
+    let group = count.min(f64::from(machines.zones));
+    let group_segments = (segments * group / count).max(1.0);
+    // Each other broker of the group that owns or serves a part of the object gets it, and the owners consolidate it.
+    let ends = distinct(group_segments, batches_each) * (1.0 + fan_out);
+    let readers = distinct(group, ends) * (1.0 - 1.0 / group);
+    let passes = group.min(group_segments).max(group_segments / LEDGERS_PER_PASS);
     let parts = bytes / OBJECT_BYTES + cycles(segments, LEDGER_SECONDS, batches);
     Ok(Consumption {
         brokers,

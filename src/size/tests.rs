@@ -224,6 +224,18 @@ fn a_busy_broker_uploads_four_staging_objects_a_second() {
 }
 
 #[test]
+fn a_staging_object_is_read_by_its_group_whatever_the_size_of_the_cluster() {
+    // At this price the cost is the number of GETs a second.
+    let prices = Prices { puts: 0.0, gets: 1_000.0 / (730.0 * 3_600.0), ..PRICES };
+    for rate in [1_000_000, 10_000_000] {
+        let gets = costs(Workload { rate, ..TEN_MILLION }, prices).diskless.requests;
+        let objects = (rate * 1_024) as f64 / f64::from(8 << 20);
+        // Two other brokers, three owners, and the check of an offloaded part.
+        assert_eq!((gets / objects).round() as u64, 2 + 3 + 1, "{rate}");
+    }
+}
+
+#[test]
 fn batches_that_stay_in_their_entries_cost_the_same_with_diskless() {
     let tiny = Workload { rate: 1_000, message_bytes: 255, batch_bytes: 1, ..TEN_MILLION };
     let Comparison { ordinary, diskless } = costs(tiny, PRICES);

@@ -136,7 +136,9 @@ impl BrokerDirectory {
         let (owner, bundle) =
             (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
         let members = shared.ownership.members();
-        members.with(|view| view.follower(protocol, bundle, owner.as_str(), zone).cloned())
+        let found =
+            members.with(|view| view.follower(protocol, bundle, owner.as_str(), zone).cloned())?;
+        if shared.is_diskless_id(id.topic) { self.in_zone(id, zone) } else { Some(found) }
     }
 
     /// The zone in which a client that names this one, or none, should stay. None for an ordinary topic, and if all brokers share

@@ -13,6 +13,8 @@ use crate::block::Block;
 const RECENT_MS: u64 = 10_000;
 /// Two payloads with at most this many bytes between them share a GET.
 const GAP_BYTES_MAX: u64 = 16 << 10;
+/// The same for consolidation. Other owners' segments lie between those of a pass, and a request costs more than their bytes.
+const OFFLOAD_GAP_BYTES_MAX: u64 = 1 << 20;
 /// An old object is fetched whole in place of this many separate ranges.
 const RANGES_MAX: usize = 4;
 /// The old objects whose ranges are remembered.
@@ -59,7 +61,7 @@ impl GetPlanner {
     ) -> Vec<PlannedGet> {
         let mut gets = Vec::new();
         for of_object in references.chunk_by(|one, next| Block::whole(one) == Block::whole(next)) {
-            let (whole, ranges) = (Block::whole(&of_object[0]), self.join(of_object));
+            let (whole, ranges) = (Block::whole(&of_object[0]), self.join(of_object, purpose));
             let is_recent = now_ms.abs_diff(whole.object.time_ms) <= RECENT_MS;
             let keep = match purpose {
                 _ if whole.bytes() > self.get_bytes_max => Keep::Nothing,
@@ -78,13 +80,14 @@ impl GetPlanner {
         gets
     }
 
-    fn join(&self, of_object: &[Reference]) -> Vec<PlannedGet> {
+    fn join(&self, of_object: &[Reference], purpose: Purpose<'_>) -> Vec<PlannedGet> {
+        let gap = if purpose == Purpose::Offload { OFFLOAD_GAP_BYTES_MAX } else { GAP_BYTES_MAX };
         let mut gets = Vec::<PlannedGet>::new();
         for reference in of_object {
             let block = Block::of(reference);
             match gets.last_mut() {
                 Some(last)
-                    if block.start <= last.block.end + GAP_BYTES_MAX
+                    if block.start <= last.block.end + gap
                         && block.end.max(last.block.end) - last.block.start
                             <= self.get_bytes_max =>
                 {
@@ -155,6 +158,22 @@ mod tests {
                 prop_assert!(purpose != Purpose::Offload || get.keep == Keep::Nothing);
             }
         }
+    }
+
+    #[test]
+    fn consolidation_reads_across_the_segments_of_other_owners() {
+        // An object has 100 segments of 40 kB. The broker owns one in every `step`.
+        let gets = |step: usize, purpose: Purpose<'static>, bytes_max: u64| {
+            let owned = (0..100_u32).step_by(step).map(|segment| Reference {
+                object_bytes: 4_000_000,
+                ..reference(0, segment * 40_000, 40_000)
+            });
+            GetPlanner::new(bytes_max).plan(&Vec::from_iter(owned), purpose, RECENT_MS + 1).len()
+        };
+        assert_eq!(gets(3, Purpose::Offload, 8 << 20), 1);
+        assert_eq!(gets(3, Purpose::Offload, 1 << 20), 4, "the size of a GET is bounded");
+        assert_eq!(gets(50, Purpose::Offload, 8 << 20), 2, "so is a gap");
+        assert_eq!(gets(3, Purpose::Consumer, 1 << 20), 34);
     }
 
     #[test]

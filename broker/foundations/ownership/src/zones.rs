@@ -1,4 +1,7 @@
 //! Chooses the broker that the clients in a zone use for a segment of a diskless topic. Pure.
+//!
+//! The broker at the same rank in the client's zone stands in for the owner. So the cluster falls into groups of one broker for each
+//! zone, and only the group of its uploader fetches a staging object.
 
 use geminga_base::config::GRPC;
 use geminga_proto::ids::Bundle;
@@ -15,18 +18,36 @@ impl PlacementView {
         owner: &str,
         zone: &str,
     ) -> Option<(&String, &ClusterMember)> {
-        let candidates = self.brokers.iter().filter(|(id, member)| {
-            !zone.is_empty()
-                && member.zone == zone
-                && (protocol == GRPC || member.addresses.contains_key(protocol))
-                && (member.address == owner || !self.drains(id))
-        });
-        candidates.max_by_key(|(id, member)| (member.address == owner, score(bundle, id), *id))
+        if zone.is_empty() {
+            return None;
+        }
+        let serves = |it: &ClusterMember| protocol == GRPC || it.addresses.contains_key(protocol);
+        let is_eligible = |id: &str, it: &ClusterMember| serves(it) && !self.drains(id);
+        let found = self.brokers.iter().find(|(_, it)| it.address == owner);
+        // The owner has a rank even if it is not eligible. Brokers without a zone count as one zone.
+        let (rank, ranks) = match found {
+            Some((_, it)) if it.zone == zone && serves(it) => return found,
+            Some((owner_id, home)) => {
+                let others = self.brokers.iter().filter(|&(id, it)| {
+                    id != owner_id && it.zone == home.zone && is_eligible(id, it)
+                });
+                (others.clone().filter(|&(id, _)| id < owner_id).count(), others.count() + 1)
+            }
+            None => (0, 1),
+        };
+        let mut near =
+            self.brokers.iter().filter(|&(id, it)| it.zone == zone && is_eligible(id, it));
+        let count = near.clone().count();
+        // The point is (rank + step / count) / ranks. A score for no broker's id is independent of the choice of the owner.
+        let step = score(bundle, "").checked_rem(count as u64)? as usize;
+        near.nth((rank * count + step) / ranks)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use geminga_base::config::KAFKA;
     use proptest::{collection::vec, prelude::*, sample::select};
 
@@ -54,6 +75,37 @@ mod tests {
         view.in_zone(protocol, Bundle(bundle), "0", zone).map(|(id, _)| id.clone())
     }
 
+    /// Zones of these sizes, with the brokers `a0`, `a1`, `b0` and so on.
+    fn sized(sizes: [usize; 2]) -> PlacementView {
+        let mut view = PlacementView::default();
+        for (zone, size) in ["a", "b"].into_iter().zip(sizes) {
+            for address in (0..size).map(|rank| format!("{zone}{rank}")) {
+                let member = ClusterMember { address, zone: zone.to_owned(), ..Default::default() };
+                view.brokers.insert(member.address.clone(), member);
+            }
+        }
+        view
+    }
+
+    fn stand_in(view: &PlacementView, bundle: u32, owner: &str, zone: &str) -> String {
+        view.in_zone(GRPC, Bundle(bundle), owner, zone).expect("the zone has brokers").0.clone()
+    }
+
+    #[test]
+    fn an_owner_that_drains_or_has_no_zone_keeps_its_rank_and_an_unknown_one_uses_all() {
+        let used = |view: &PlacementView, owner: &str| {
+            let all = (0..256).map(|bundle| stand_in(view, bundle, owner, "b"));
+            Vec::from_iter(all.collect::<BTreeSet<_>>())
+        };
+        let mut view = sized([3, 3]);
+        view.wishes.insert("a1".to_owned());
+        assert_eq!(used(&view, "a1"), ["b1"]);
+        assert_eq!(used(&view, "a0"), ["b0", "b1"]);
+        view.brokers.values_mut().filter(|it| it.zone == "a").for_each(|it| it.zone.clear());
+        assert_eq!(used(&view, "a1"), ["b1"]);
+        assert_eq!(used(&view, "gone"), ["b0", "b1", "b2"]);
+    }
+
     proptest! {
         #[test]
         fn a_client_leaves_its_zone_only_if_no_broker_there_can_serve_it(
@@ -71,13 +123,30 @@ mod tests {
         }
 
         #[test]
-        fn a_broker_that_leaves_moves_only_its_own_clients(
-            view in views(), zone in zones(), gone in 0..12u32, bundle in 0..1_024u32,
+        fn with_equal_zones_an_owner_and_its_one_stand_in_stand_in_for_each_other(
+            size in 1..12usize, bundles in any::<[u32; 2]>(),
         ) {
-            let (mut after, gone) = (view.clone(), gone.to_string());
-            after.brokers.remove(&gone);
-            let before = chosen(&view, KAFKA, bundle, zone);
-            prop_assert!(before == Some(gone) || before == chosen(&after, KAFKA, bundle, zone));
+            let view = sized([size, size]);
+            for rank in 0..size {
+                let (a, b) = (format!("a{rank}"), format!("b{rank}"));
+                prop_assert_eq!(stand_in(&view, bundles[0], &a, "b"), b.clone());
+                prop_assert_eq!(stand_in(&view, bundles[1], &b, "a"), a);
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn the_load_is_even_for_zones_of_any_sizes(owners in 1..7usize, near in 1..7usize) {
+            let (view, mut loads) = (sized([owners, near]), BTreeMap::<String, usize>::new());
+            for bundle in 0..4_096 {
+                let (owner, _) = view.hashed(Bundle(bundle), None).expect("there are brokers");
+                *loads.entry(stand_in(&view, bundle, owner, "b")).or_default() += 1;
+            }
+            let is_even = loads.values().all(|load| (load * near).abs_diff(4_096) < 4_096 / 5);
+            prop_assert!(loads.len() == near && is_even, "{:?}", loads);
         }
     }
 }
