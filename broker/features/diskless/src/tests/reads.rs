@@ -59,11 +59,13 @@ async fn payloads_come_in_the_order_of_their_references_each_in_memory_of_its_ow
 async fn consolidation_and_a_reader_that_lags_fetch_joined_ranges_and_keep_nothing() {
     let (_cluster, references, reader) = staged(100).await;
     sleep(Duration::from_secs(60)).await;
-    for (purpose, operation) in [(Purpose::Offload, "consolidate"), (Purpose::Consumer, "get")] {
+    for (purpose, operation, gets) in
+        [(Purpose::Offload, "consolidate", 1), (Purpose::Consumer, "get", 2)]
+    {
         let asked = [10, 11, 12, 50].map(|number| references[number]);
         let payloads = reader.objects.resolver.resolve(&asked, purpose).await.unwrap();
         assert_eq!(payloads, [10, 11, 12, 50].map(batch));
-        assert_eq!((reader.requests(operation), reader.store.metrics.cache_bytes.get()), (2, 0));
+        assert_eq!((reader.requests(operation), reader.store.metrics.cache_bytes.get()), (gets, 0));
     }
 }
 
