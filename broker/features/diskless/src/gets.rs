@@ -55,7 +55,9 @@ impl SharedGets {
         let (covering, pending) = {
             let mut in_flight = self.in_flight.lock();
             // A GET fills the cache before it leaves the table, so one of the two has its block.
-            if let Some(bytes) = self.cache.block(block) {
+            if purpose != Purpose::Offload
+                && let Some(bytes) = self.cache.block(block)
+            {
                 return Ok(bytes);
             }
             let earlier = Block { start: 0, end: 0, ..block }..=Block { end: u64::MAX, ..block };

@@ -73,11 +73,10 @@ impl Resolver {
         references: &[Reference],
         purpose: Purpose<'_>,
     ) -> Result<Vec<Bytes>, ResolveError> {
-        let cached = Vec::from_iter(
-            references
-                .iter()
-                .map(|reference| self.accept(reference, &self.cache.payload(reference)?, purpose)),
-        );
+        let cached = Vec::from_iter(references.iter().map(|reference| match purpose {
+            Purpose::Offload => None,
+            _ => self.accept(reference, &self.cache.payload(reference)?, purpose),
+        }));
         let missing = references.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let mut missing = Vec::from_iter(missing.map(|(reference, _)| *reference));
         if missing.is_empty() {

@@ -77,7 +77,7 @@ async fn read_objects(view: &View, cold: &ColdStorage, listed: &Listed) -> Resul
 }
 
 /// Another upload abandons the objects, so the payloads behind references must be readable too, and not only from those objects.
-async fn read_bookies(
+pub(super) async fn read_bookies(
     view: &View,
     resources: &Resources,
     listed: Listed,

@@ -1,4 +1,4 @@
-//! Verifies every byte of a segment's objects, at an operator's request.
+//! Verifies every byte of a segment's objects and of its staged payloads, at an operator's request.
 
 use std::sync::Arc;
 
@@ -6,17 +6,19 @@ use bytes::Bytes;
 use geminga_proto::ids::LedgerId;
 use tokio::sync::mpsc;
 
-use super::upload::read_back;
+use super::{check::read_bookies, upload::read_back};
 use crate::{
     cold::{ColdReader, ObjectLedger, format, reader::read_error},
     error::ReadError,
     list::{Listed, Stage},
     read::View,
+    resources::Resources,
     types::TierProgress,
 };
 
 /// Reports progress after each ledger and each damage, and ends early when the receiver is gone. Changes nothing.
 pub(crate) async fn verify(
+    resources: Arc<Resources>,
     reader: Arc<ColdReader>,
     view: Arc<View>,
     watcher: mpsc::Sender<TierProgress>,
@@ -57,6 +59,26 @@ pub(crate) async fn verify(
             }
         }
     }
+    for listed in list.data.iter().filter(|listed| !in_objects(listed)) {
+        let Some(problem) = verify_staged(&resources, &view, listed).await else { continue };
+        let reported = TierProgress { ledger: listed.id, bytes_done, bytes_total, problem };
+        if watcher.send(reported).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// None for a ledger without references; otherwise the problem, which may be empty.
+async fn verify_staged(resources: &Resources, view: &View, listed: &Listed) -> Option<String> {
+    let has_references = match listed.is_open() {
+        true => view.place_of(listed).await.map_or(true, |place| place.may_have_references),
+        false => listed.staged_bytes() > 0,
+    };
+    if !has_references {
+        return None;
+    }
+    let read = read_bookies(view, resources, listed.clone()).await;
+    Some(read.err().map(|error| format!("ledger {}: {error}", listed.id)).unwrap_or_default())
 }
 
 async fn verify_object(

@@ -34,7 +34,7 @@ pub(crate) struct Place {
     /// The average size of an entry with its payload, in a closed ledger with references.
     pub(super) staged_entry_bytes: Option<u64>,
     /// False if its totals show that it has none, so that no entry is examined for one.
-    pub(super) may_have_references: bool,
+    pub(crate) may_have_references: bool,
 }
 
 impl Place {

@@ -137,7 +137,7 @@ impl ManagedLedger {
         let resources = &self.shared.resources;
         let reader = Arc::clone(resources.cold.as_ref().ok_or(TierError::NoColdStorage)?);
         let (sender, receiver) = mpsc::channel(16);
-        let walk = verify(reader, Arc::clone(&self.shared.view), sender);
+        let walk = verify(Arc::clone(resources), reader, Arc::clone(&self.shared.view), sender);
         resources.tasks.spawn("verify-tier", walk);
         Ok(receiver)
     }

@@ -70,6 +70,15 @@ async fn consolidation_and_a_reader_that_lags_fetch_joined_ranges_and_keep_nothi
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_check_reads_the_store_even_if_the_cache_has_the_payload() {
+    let (_cluster, references, reader) = staged(1).await;
+    for purpose in [Purpose::Consumer, Purpose::Offload] {
+        assert_eq!(reader.read(references[0], purpose).await, Ok(batch(0)));
+    }
+    assert_eq!((reader.requests("get"), reader.requests("consolidate")), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_leaves_does_not_end_the_get_that_another_waits_for() {
     let (cluster, references, reader) = staged(2).await;
     cluster.faults.fail_reads([ObjectFault::Slow(Duration::from_millis(100))]);
