@@ -15,6 +15,8 @@ use crate::offload::check::Verdict;
 const INTACT_FOR: Duration = Duration::from_secs(60);
 /// The longest pause before a ledger whose check failed is checked again.
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
+/// The same if the store did not answer. Such a check reads little, and a ledger with references holds all staging objects (DL3).
+const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct ObjectChecks {
@@ -107,7 +109,9 @@ impl ObjectChecks {
             Verdict::Intact => self.intact = Some((ledger, now)),
             Verdict::Damaged(_) => drop(self.damaged.insert(ledger)),
             Verdict::BothIncomplete(_) | Verdict::Unavailable(_) => {
-                let pause = (2 * before.map_or(pause, |(_, before)| before)).min(RETRY_MAX);
+                let is_unavailable = matches!(verdict, Verdict::Unavailable(_));
+                let pause_max = if is_unavailable { UNAVAILABLE_RETRY_MAX } else { RETRY_MAX };
+                let pause = (2 * before.map_or(pause, |(_, before)| before)).min(pause_max);
                 self.failed.insert(ledger, (now + pause, pause));
             }
         }
@@ -119,5 +123,21 @@ impl ObjectChecks {
         self.intact.take_if(|(ledger, _)| !is_uploaded(*ledger));
         self.damaged.retain(|ledger| is_uploaded(*ledger));
         self.failed.retain(|ledger, _| is_uploaded(*ledger));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_ledger_is_checked_again_within_a_minute_however_long_the_store_was_down() {
+        let (mut checks, ledger) = (ObjectChecks::default(), LedgerId(1));
+        for _ in 0..20 {
+            checks.record(ledger, &Verdict::Unavailable(String::new()), Duration::from_secs(10));
+            assert_eq!(checks.to_check(&BTreeSet::new(), &[ledger]), None);
+            tokio::time::advance(UNAVAILABLE_RETRY_MAX).await;
+            assert_eq!(checks.to_check(&BTreeSet::new(), &[ledger]), Some(ledger));
+        }
     }
 }

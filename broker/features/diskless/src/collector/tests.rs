@@ -285,3 +285,13 @@ async fn nothing_is_deleted_in_another_object_store_or_beside_a_damaged_pin() {
         assert_eq!(setup.rounds(0).await, 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_age_of_held_objects_grows_while_rounds_fail() {
+    let mut setup = Setup::new().await;
+    setup.put(keys::staging_state(), vec![1]).await;
+    for age in [100, 200] {
+        assert!(setup.collector.round().await.is_err());
+        assert_eq!(setup.collector.metrics.pin_age.get(), age);
+    }
+}

@@ -94,7 +94,7 @@ impl DispatcherTask {
             HeldBy::SlowConnection => {
                 "Check the consumers' processes and network; `geminga client ls` has their addresses.".to_owned()
             }
-            HeldBy::Read => "If this lasts, look for a bookie that is down with `geminga doctor`.".to_owned(),
+            HeldBy::Read => "If this lasts, look for a bookie that is down with `geminga doctor`, and for errors of the object store with `geminga tier status`.".to_owned(),
             HeldBy::DeadLetter => {
                 "If this lasts, see the broker's log for the dead-letter topic's refusal.".to_owned()
             }
