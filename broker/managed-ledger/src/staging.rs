@@ -89,7 +89,7 @@ pub enum Purpose<'a> {
     Relay(&'a str),
     /// A read of a ledger for a consumer.
     Consumer,
-    /// Consolidation, which reads each payload once: nothing is kept.
+    /// Consolidation or a check. It reads each payload once and from the store, and nothing is kept.
     Offload,
 }
 
@@ -106,8 +106,8 @@ pub enum ResolveError {
 
 /// A broker's staging objects.
 pub trait Staging: Any + Debug + Send + Sync {
-    /// Queues the payload at once. The future resolves when its object is durable, or in bounded time with none: the payload
-    /// then goes to the bookies.
+    /// Queues the payload at once. The upload runs whether or not the future is polled. That resolves when the object is durable, or
+    /// in bounded time with none: the payload then goes to the bookies.
     fn stage(&self, segment: SegmentId, payload: Bytes) -> BoxFuture<'static, Option<Reference>>;
 
     /// The newest reference to exactly these bytes among those of this topic that this broker has in memory. A hit makes a publish

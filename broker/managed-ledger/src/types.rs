@@ -116,6 +116,7 @@ pub struct ProducerOpened {
 #[derive(Debug)]
 pub struct PublishBatch {
     pub producer: ProducerId,
+    /// A wrapping producer has no streams. For the anonymous one, this tells its connections apart (DL1).
     pub stream_number: u64,
     pub prev: u64,
     pub lo: u64,

@@ -34,7 +34,7 @@ pub use self::{
     convert::as_native,
     decoded_size::why_unconverted,
     envelope::{Chunk, Envelope},
-    payload::{Payload, Record, Records, Retained, with_append_time},
+    payload::{Payload, Record, Records, Retained, has_append_time, with_append_time},
     pulsar::Joiner,
     sequence::{SequenceRule, WrappingSequence},
     stored::StoredBatch,

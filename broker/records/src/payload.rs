@@ -105,6 +105,13 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// Whether [`with_append_time`] changes the payload.
+#[inline]
+#[must_use]
+pub fn has_append_time(format: i32, payload: &Bytes) -> bool {
+    format == i32::from(PayloadFormat::KafkaV2) && kafka::has_append_time(payload)
+}
+
 /// Writes the publish time into a payload that asks for the broker's timestamp. Any other payload is returned as it is.
 #[inline]
 #[must_use]

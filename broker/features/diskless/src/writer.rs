@@ -34,7 +34,6 @@ pub(crate) struct ObjectWriter {
 struct WaitingPayload {
     segment: SegmentId,
     bytes: Bytes,
-    since: Instant,
     staged: oneshot::Sender<Reference>,
     _permit: Permit,
 }
@@ -63,10 +62,7 @@ impl ObjectWriter {
         let is_queued = !self.store.is_failing()
             && (1..=self.buffer.total().min(u32::MAX.into())).contains(&length)
             && self.buffer.try_acquire(length + WAITING_BYTES).is_some_and(|_permit| {
-                let since = Instant::now();
-                self.queue
-                    .try_send(WaitingPayload { segment, bytes, since, staged, _permit })
-                    .is_ok()
+                self.queue.try_send(WaitingPayload { segment, bytes, staged, _permit }).is_ok()
             });
         if !is_queued {
             self.store.metrics.fallback_bytes.inc_by(length);
@@ -85,9 +81,11 @@ struct Uploader {
 
 impl Uploader {
     async fn run(self: Arc<Self>, mut queued: mpsc::Receiver<WaitingPayload>) {
-        let mut next = queued.recv().await;
+        let (mut next, mut beat) = (queued.recv().await, None);
         while let Some(first) = next {
-            let (payloads, left_over) = self.gather(first, &mut queued).await;
+            let closes_at = self.next_beat(beat);
+            beat = Some(closes_at);
+            let (payloads, left_over) = self.gather(first, closes_at, &mut queued).await;
             let span = tracing::info_span!("staging upload", payloads = payloads.len());
             let upload = Arc::clone(&self).upload(payloads).instrument(span);
             self.store.tasks.spawn("staging upload", upload);
@@ -95,13 +93,22 @@ impl Uploader {
         }
     }
 
+    /// Objects close on a beat of the linger, which begins with the first payload and ends after an interval without one (DL1).
+    /// `last` is the time that the previous object got. It is still ahead if that object closed by its size.
+    fn next_beat(&self, last: Option<Instant>) -> Instant {
+        let now = Instant::now();
+        let mut beats = last.into_iter().flat_map(|last| [last, last + self.linger]);
+        beats.find(|beat| *beat > now).unwrap_or(now + self.linger)
+    }
+
     /// The payloads of one object, and the one that did not fit.
     async fn gather(
         &self,
         first: WaitingPayload,
+        closes_at: Instant,
         queued: &mut mpsc::Receiver<WaitingPayload>,
     ) -> (Vec<WaitingPayload>, Option<WaitingPayload>) {
-        let mut lingered = pin!(sleep_until(first.since + self.linger));
+        let mut lingered = pin!(sleep_until(closes_at));
         let mut draining = self.store.cluster.draining();
         let (mut bytes, mut payloads) = (first.bytes.len(), vec![first]);
         while bytes < self.object_bytes {

@@ -71,8 +71,9 @@ impl ManagedLedger {
         }
     }
 
-    /// Stores a batch (DD1, DD3, DD5). Batches are accepted in the order of the calls. The future resolves when the batch is
-    /// durable, has certainly failed, or has an unknown outcome. Dropping it abandons the answer, not the batch.
+    /// Stores a batch (DD1, DD3, DD5). Batches are accepted in the order of the calls; on a diskless topic, only those of one sender
+    /// are (DL1). The future resolves when the batch is durable, has certainly failed, or has an unknown outcome. Dropping it
+    /// abandons the answer, not the batch.
     #[must_use]
     pub fn publish(&self, batch: PublishBatch) -> Outcome<Stored, PublishError> {
         let (answer, outcome) = oneshot::channel();

@@ -7,6 +7,7 @@
 //! read ─────► view of what is confirmed (no owner)
 //! ```
 
+mod arrivals;
 mod changes;
 mod compaction;
 mod done;

@@ -23,6 +23,7 @@ use tokio::{
 
 use super::{
     Command, Loaded, Shared,
+    arrivals::Arrivals,
     changes::Changes,
     compaction::{Compacting, CompactionEvent},
     expiry::Expiry,
@@ -53,6 +54,7 @@ const REACH_PART: u32 = 16;
 
 pub(super) struct SegmentTask {
     pub(super) shared: Arc<Shared>,
+    pub(super) arrivals: Option<Box<Arrivals>>,
     pub(super) publishing: Publishing,
     pub(super) settling: Settling,
     pub(super) replay: Replay,
@@ -101,6 +103,7 @@ impl SegmentTask {
         shared.metrics().segments.inc();
         let Loaded { current, window, dues, replayed_bytes, dedup_next, lost, copied, .. } = loaded;
         Self {
+            arrivals: None,
             publishing: Publishing::new(Arc::clone(&shared), &current.list, window),
             settling: Settling::new(Arc::clone(&shared), lost, copied),
             replay: Replay::new(dedup_next, replayed_bytes),
@@ -209,7 +212,7 @@ impl SegmentTask {
 
     /// Lets both writers and the uploads work. Returns whether a lane had an event.
     fn poll_lanes(&mut self, context: &mut Context<'_>) -> bool {
-        let mut any = self.publishing.poll_uploads(context);
+        let mut any = self.poll_arrivals(context) | self.publishing.poll_uploads(context);
         for log in [Log::Data, Log::Cursor] {
             let event = match log {
                 Log::Data => self.publishing.lane.poll(context),
@@ -303,13 +306,13 @@ impl SegmentTask {
         let waiting_max = self.shared.config().commands_max;
         !self.life.is_abandoned()
             && self.settling.waiting() < waiting_max
-            && self.publishing.lane.waiting() < waiting_max
+            && self.publishing.lane.waiting() + self.arriving() < waiting_max
     }
 
     fn apply(&mut self, command: Command) {
         match command {
-            Command::Publish(batch, answer) => self.publish(batch, answer),
-            Command::OpenProducer(open, answer) => self.open_producer(*open, answer),
+            Command::Publish(batch, answer) => self.batch_arrives(batch, answer),
+            Command::OpenProducer(open, answer) => self.open_arrives(*open, answer),
             Command::Copy(copy, answer) => self.copy(*copy, answer),
             Command::AcceptedEnd(answer) => drop(answer.send(self.publishing.next_offset())),
             Command::EndTransaction(ending) => self.end_transaction(*ending),
@@ -397,7 +400,10 @@ impl SegmentTask {
 
     /// Whether nothing is waiting or in flight.
     pub(super) fn is_quiet(&self) -> bool {
-        self.publishing.lane.is_empty() && self.settling.is_quiet() && !self.replay.is_wanted()
+        self.arrivals.is_none()
+            && self.publishing.lane.is_empty()
+            && self.settling.is_quiet()
+            && !self.replay.is_wanted()
     }
 
     /// Old ledgers or compaction may have become due.
@@ -448,6 +454,10 @@ impl SegmentTask {
 
     fn begin_close(&mut self, answer: Option<oneshot::Sender<()>>) {
         self.life.close(answer);
+        // No batch may be stored ahead of a held one, which is refused here.
+        if self.holds_batches() {
+            self.refuse_arrivals();
+        }
         self.quota.fail_held(&PublishError::Closed);
         self.compaction.stop();
     }

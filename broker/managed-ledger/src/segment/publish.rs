@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     error::{ProducerError, PublishError},
+    staging::Reference,
     types::{Origin, ProducerOpen, ProducerOpened, PublishBatch, Stored},
 };
 
@@ -47,15 +48,21 @@ impl SegmentTask {
         }
     }
 
-    /// Holds the batch if batches must wait or others are already held; otherwise accepts or refuses it.
+    /// Whether batches must wait, or others are already held.
+    pub(super) fn holds_batches(&self) -> bool {
+        self.quota.holds_next() || self.split.is_some()
+    }
+
+    /// Holds, accepts or refuses a batch that came before any close, and waits for no upload.
     pub(super) fn publish(
         &mut self,
         batch: Box<PublishBatch>,
+        reference: Option<Reference>,
         answer: Answer<Stored, PublishError>,
     ) {
-        match !self.life.is_closing() && (self.quota.holds_next() || self.split.is_some()) {
-            true => self.quota.hold(batch, answer),
-            false => self.take_up_or_refuse(batch, answer),
+        match !self.life.is_closing() && self.holds_batches() {
+            true => self.quota.hold(batch, reference, answer),
+            false => self.take_up_or_refuse(batch, reference, answer),
         }
     }
 
@@ -63,11 +70,9 @@ impl SegmentTask {
     pub(super) fn take_up_or_refuse(
         &mut self,
         mut batch: Box<PublishBatch>,
+        reference: Option<Reference>,
         answer: Answer<Stored, PublishError>,
     ) {
-        if self.life.is_closing() {
-            return drop(answer.send(Err(PublishError::Closed)));
-        }
         if batch.count == 0 {
             let refusal = PublishError::Invalid("a batch has at least one message");
             return drop(answer.send(Err(refusal)));
@@ -80,7 +85,7 @@ impl SegmentTask {
                 self.shared.metrics().refuse(self.quota.exceeded());
             }
             let _ = answer.send(Err(refusal));
-        } else if self.publishing.take_up(*batch, answer, now_ms) {
+        } else if self.publishing.take_up(*batch, reference, answer, now_ms) {
             self.life.note_activity(self.publishing.lane.now());
         }
     }

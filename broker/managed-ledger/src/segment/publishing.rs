@@ -44,6 +44,7 @@ use crate::{
     entry_header::{self, TooLarge},
     error::PublishError,
     list::{Counts, List, cuts},
+    staging::Reference,
     time_index,
     types::{PublishBatch, Stored},
 };
@@ -407,6 +408,7 @@ impl Publishing {
     pub(super) fn take_up(
         &mut self,
         mut batch: PublishBatch,
+        reference: Option<Reference>,
         answer: Answer<Stored, PublishError>,
         now_ms: u64,
     ) -> bool {
@@ -454,7 +456,11 @@ impl Publishing {
             let _ = answer.send(Err(PublishError::TooLarge { bytes }));
             return false;
         }
-        self.stage(self.next_offset, &batch.payload);
+        if let Some(reference) = reference {
+            self.refer(self.next_offset, reference);
+        } else if geminga_records::has_append_time(batch.format, &batch.payload) {
+            self.stage(self.next_offset, &batch.payload);
+        }
         self.next_offset = self.next_offset.advance(u64::from(batch.count));
         self.lane.push(Item::Batch(Box::new(Batch {
             producer: batch.producer,

@@ -18,6 +18,7 @@ use crate::{
     error::PublishError,
     limits,
     policy::{BacklogAction, TierPolicy},
+    staging::Reference,
     types::{PublishBatch, Stored},
 };
 
@@ -49,6 +50,7 @@ pub(super) enum State {
 
 struct Held {
     batch: Box<PublishBatch>,
+    reference: Option<Reference>,
     answer: Answer<Stored, PublishError>,
     since: Instant,
 }
@@ -99,14 +101,19 @@ impl Quota {
     }
 
     /// Holds the batch, behind those that are held; past the bound it is refused.
-    pub(super) fn hold(&mut self, batch: Box<PublishBatch>, answer: Answer<Stored, PublishError>) {
+    pub(super) fn hold(
+        &mut self,
+        batch: Box<PublishBatch>,
+        reference: Option<Reference>,
+        answer: Answer<Stored, PublishError>,
+    ) {
         if self.held.len() >= self.shared.config().commands_max {
             return drop(answer.send(Err(PublishError::Busy)));
         }
         if self.over.is_some() {
             self.shared.metrics().hold(self.exceeded());
         }
-        self.held.push_back(Held { batch, answer, since: Instant::now() });
+        self.held.push_back(Held { batch, reference, answer, since: Instant::now() });
     }
 
     /// When the oldest batch held is refused.
@@ -287,17 +294,17 @@ impl SegmentTask {
         if self.quota.held.is_empty() || self.quota.holds() || self.split.is_some() {
             return;
         }
-        for Held { batch, answer, .. } in std::mem::take(&mut self.quota.held) {
-            self.take_up_or_refuse(batch, answer);
+        for Held { batch, reference, answer, .. } in std::mem::take(&mut self.quota.held) {
+            self.take_up_or_refuse(batch, reference, answer);
         }
     }
 
     /// Evaluates the oldest held batches, which have waited long enough, and refuses those that are new.
     pub(super) fn refuse_held(&mut self) {
         while self.quota.hold_ends().is_some_and(|end| end <= Instant::now())
-            && let Some(Held { batch, answer, .. }) = self.quota.held.pop_front()
+            && let Some(Held { batch, reference, answer, .. }) = self.quota.held.pop_front()
         {
-            self.take_up_or_refuse(batch, answer);
+            self.take_up_or_refuse(batch, reference, answer);
         }
     }
 }

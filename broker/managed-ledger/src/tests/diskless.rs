@@ -13,6 +13,7 @@ use geminga_proto::{
     ids::{EntryId, Offset},
     v1::RecordIndex,
 };
+use geminga_records::WrappingSequence;
 
 use super::{
     fake_staging::FakeStaging,
@@ -40,6 +41,10 @@ fn policy(diskless: bool) -> TierPolicy {
 
 fn staged(references: u64) -> Staged {
     Staged { bytes: references * PAYLOAD_BYTES, references }
+}
+
+fn offsets(stored: Vec<Result<Stored, PublishError>>) -> Vec<u64> {
+    stored.into_iter().map(|it| it.expect("stored").base_offset.expect("known").0).collect()
 }
 
 /// The owner of a diskless segment, with a producer.
@@ -127,14 +132,58 @@ async fn uploads_overlap_and_entries_keep_their_order_while_the_policy_flips() {
         sent.push(owner.send());
         pass(3.0).await;
     }
-    assert_eq!(staging.with(|it| (it.uploads, it.objects.len())), (3, 2));
+    assert_eq!(staging.with(|it| it.uploads), 3);
     assert_eq!(owner.log.next_offset(), Offset(0), "all wait for the first upload");
-    Producer::named(&owner.log, "other", 1).await;
-    assert_eq!(owner.log.next_offset(), Offset(4), "the grant has waited too");
+    let again = Producer::named(&owner.log, "p", owner.producer.stream + 1).await;
+    assert_eq!(again.last, 4, "the producer's next stream has waited too");
     assert!(join_all(sent).await.iter().all(Result::is_ok));
     assert_eq!(generations(&world).await, [[Some(0), Some(0), None, Some(0)]]);
     assert_eq!(staging.with(|it| it.pins.len()), 1);
     owner.check_log(4).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_waits_only_for_the_uploads_of_its_sender_and_is_uploaded_once() {
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    staging.stage(SEGMENT, payload(9)).await.expect("staged by another broker");
+    staging.with(|it| it.upload_time = Duration::from_secs(5));
+    let slow = owner.send();
+    owner.producer.last = 0;
+    let repeat = owner.send();
+    let small = owner.log.publish(owner.producer.batch(1, 2, 2));
+    let other = Producer::named(&owner.log, "other", 1).await;
+    let relayed = owner.log.publish(PublishBatch { payload: payload(9), ..other.batch(0, 1, 1) });
+    let stored = join_all([relayed, slow, repeat, small]).await;
+    assert_eq!(offsets(stored), [0, 1, 1, 2]);
+    assert_eq!(generations(&world).await, [[Some(0), Some(0), None]]);
+    assert_eq!(staging.with(|it| it.uploads), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_without_an_identity_keep_the_order_of_their_connection_through_a_failed_upload() {
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let owner = Owner::new(&world, &staging).await;
+    staging.with(|it| (it.upload_time, it.is_down) = (Duration::from_secs(5), true));
+    let sent = [(1, payload(1)), (1, "small".into()), (2, "small".into())];
+    let sent = sent.map(|(stream_number, payload)| {
+        let (producer, batch) = (WrappingSequence::ANONYMOUS.into(), owner.producer.batch(0, 1, 1));
+        owner.log.publish(PublishBatch { producer, stream_number, payload, ..batch })
+    });
+    assert_eq!(offsets(join_all(sent).await), [1, 2, 0]);
+    assert_eq!(staging.with(|it| (it.uploads, it.pins.len())), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_termination_refuses_a_batch_that_waits_for_its_upload() {
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    staging.with(|it| it.upload_time = Duration::from_secs(5));
+    let waiting = owner.send();
+    pass(1.0).await;
+    owner.log.terminate();
+    assert_eq!(owner.log.accepted_end().await, Ok(Offset(0)));
+    assert_eq!(waiting.await, Err(PublishError::Terminated));
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,15 +197,16 @@ async fn nothing_is_staged_or_pinned_for_a_small_payload_or_below_the_feature_le
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_that_is_staged_already_is_uploaded_again_only_if_the_pin_is_newer() {
+async fn a_payload_that_is_staged_already_is_not_uploaded_again_and_stays_in_its_entry_if_the_pin_is_newer()
+ {
     let (world, staging) = (World::new().await, FakeStaging::new());
     staging.stage(SEGMENT, payload(1)).await.expect("staged");
     staging.with(|it| it.generation = 1);
     staging.stage(SEGMENT, payload(2)).await.expect("staged");
     let mut owner = Owner::new(&world, &staging).await;
     owner.store(2).await;
-    assert_eq!(generations(&world).await, [[Some(1), Some(1)]]);
-    assert_eq!(staging.with(|it| it.uploads), 3);
+    assert_eq!(generations(&world).await, [[None, Some(1)]]);
+    assert_eq!(staging.with(|it| it.uploads), 2);
     owner.check_log(2).await;
 }
 
@@ -177,12 +227,12 @@ async fn an_entry_that_waits_through_a_roll_is_judged_by_the_next_ledgers_pin() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_split_and_an_unload_wait_for_the_uploads_of_accepted_batches() {
+async fn a_split_overtakes_a_batch_that_waits_for_its_upload_and_an_unload_stores_it() {
     let (world, staging) = (World::new().await, FakeStaging::new());
     let mut owner = Owner::new(&world, &staging).await;
     staging.with(|it| it.upload_time = Duration::from_secs(5));
     let first = owner.send();
-    assert_eq!(owner.log.split(2, |_| geminga_metadata::Txn::new()).await, Ok(Offset(1)));
+    assert_eq!(owner.log.split(2, |_| geminga_metadata::Txn::new()).await, Ok(Offset(0)));
     let second = owner.send();
     let closed = owner.log.unload().await.expect("closed");
     assert!(first.await.is_ok() && second.await.is_ok());
@@ -263,6 +313,19 @@ async fn a_missing_object_is_damage_that_hides_no_neighbour_and_is_never_skipped
         let read = owner.read(from, 1 << 20).await;
         let Err(ReadError::PayloadDamaged(why)) = read else { panic!("{read:?}") };
         assert!(why.ends_with(&format!("seek to offset {}", from + 1)), "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_verification_names_a_missing_staging_object_of_the_open_ledger() {
+    let ((world, _cold), staging) = (cold_world().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    owner.store(3).await;
+    for is_missing in [false, true] {
+        staging.with(|it| it.objects.retain(|_, stored| !is_missing || *stored != payload(2)));
+        let mut steps = owner.log.verify_tier().expect("there is a store");
+        let step = steps.recv().await.expect("the ledger is checked");
+        assert_eq!(!step.problem.is_empty(), is_missing, "{step:?}");
     }
 }
 
@@ -378,11 +441,12 @@ async fn a_ledger_with_references_closes_by_their_bytes_and_once_by_age_when_idl
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pinned_ledger_closes_by_age_although_its_uploads_have_failed() {
+async fn a_pinned_ledger_closes_by_age_although_it_took_no_reference() {
     let (world, staging) = (World::new().await, FakeStaging::new());
     let day = Duration::from_secs(24 * 3600);
     let mut owner = Owner::with(&world, &staging, |config| config.idle_after = day).await;
-    staging.with(|it| it.is_down = true);
+    staging.stage(SEGMENT, payload(1)).await.expect("staged");
+    staging.with(|it| it.generation = 1);
     owner.store(1).await;
     pass(310.0).await;
     let row = world.list().await.data[0].clone();

@@ -328,14 +328,15 @@ impl SegmentProducer<'_> {
         reserved: ReservedBytes,
         slot: ProducerSlot,
     ) -> PendingAppend {
-        let Self { publisher: TopicPublisher { publishing, topic, .. }, segment } = self;
+        let Self { publisher: TopicPublisher { publishing, session, topic, .. }, segment } = self;
         let EncodedBatch { format, payload, count, traceparent, .. } = batch;
         let WrappingSequence { producer, prev, lo, hi } = sequence;
         let throttle = reserved.throttle;
         let (permit, pending_batch) = reserved.begin(&segment, &traceparent);
         let batch = PublishBatch {
             producer,
-            stream_number: 0,
+            // Connections with the same port only wait for each other's uploads.
+            stream_number: session.connection.peer().port().into(),
             prev,
             lo,
             hi,

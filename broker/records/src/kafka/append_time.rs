@@ -23,9 +23,13 @@ impl Batch<'_> {
     }
 }
 
+pub(crate) fn has_append_time(payload: &Bytes) -> bool {
+    Batch::of(payload).is_ok_and(|batch| batch.append_time_ms().is_some())
+}
+
 /// Writes the publish time into a batch of [`Batch::for_append_time`]. Any other payload is returned as it is.
 pub(crate) fn with_append_time(payload: Bytes, publish_time_ms: u64) -> Bytes {
-    if !Batch::of(&payload).is_ok_and(|batch| batch.append_time_ms().is_some()) {
+    if !has_append_time(&payload) {
         return payload;
     }
     let mut batch = BytesMut::from(payload);

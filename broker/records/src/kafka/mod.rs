@@ -26,7 +26,7 @@ use crc_fast::CrcAlgorithm;
 use geminga_proto::records::{BATCH_BYTES_MAX, Damaged};
 
 pub(crate) use self::{
-    append_time::with_append_time,
+    append_time::{has_append_time, with_append_time},
     deflate::lz4_frame,
     reader::{Position, header},
     writer::{BatchWriter, undecodable},

@@ -33,6 +33,18 @@ async fn a_full_object_is_uploaded_at_once_and_does_not_wait_for_an_earlier_uplo
 }
 
 #[tokio::test(start_paused = true)]
+async fn objects_close_on_a_beat_that_ends_after_an_interval_without_a_payload() {
+    let cluster = TestCluster::new();
+    let broker = cluster.broker();
+    for (pause_ms, closed_ms) in [(30, 280), (60, 530), (0, 780), (249, 1_030), (260, 1_540)] {
+        sleep(Duration::from_millis(pause_ms)).await;
+        broker.stage(0, batch(0)).await.unwrap();
+        assert_eq!(cluster.began.elapsed(), Duration::from_millis(closed_ms));
+    }
+    assert_eq!(broker.requests("put"), 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_closes_the_open_object_at_once() {
     let cluster = TestCluster::new();
     let staged = cluster.broker().stage(0, batch(0));

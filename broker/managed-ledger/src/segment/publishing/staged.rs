@@ -3,6 +3,7 @@
 use std::{sync::atomic::Ordering, task::Context, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use geminga_ledger::entry::ENTRY_PAYLOAD_BYTES_MAX;
 use geminga_proto::{
     Feature,
@@ -52,17 +53,46 @@ impl SentReferences {
 }
 
 impl Publishing {
-    /// Seeks a reference for the payload of a batch that is accepted now, if the policy asks for that.
-    pub(super) fn stage(&mut self, offset: Offset, payload: &Bytes) {
-        let (shared, now) = (&self.shared, self.lane.now());
-        let Some(staging) = shared.resources.staging() else { return };
-        let is_diskless = payload.len() >= PAYLOAD_BYTES_MIN
+    /// Whether the policy asks for a reference in place of this payload.
+    pub(in crate::segment) fn is_to_stage(&self, payload: &Bytes) -> bool {
+        let shared = &self.shared;
+        shared.resources.staging().is_some()
+            && payload.len() >= PAYLOAD_BYTES_MIN
             && shared.policy.borrow().as_ref().is_some_and(|policy| policy.diskless)
             && shared.resources.feature_level.load(Ordering::Relaxed) >= Feature::Diskless.level()
-            && is_of_users(shared.segment.topic);
-        if is_diskless {
-            let first = || Box::new(Uploads::new(staging.clone(), shared.segment, now));
-            self.uploads.get_or_insert_with(first).add(offset, payload, now);
+            && is_of_users(shared.segment.topic)
+    }
+
+    fn uploads(&mut self) -> Option<&mut Uploads> {
+        let (staging, segment) = (self.shared.resources.staging()?, self.shared.segment);
+        let first = || Box::new(Uploads::new(staging.clone(), segment, self.lane.now()));
+        Some(self.uploads.get_or_insert_with(first).as_mut())
+    }
+
+    /// See [`Uploads::seek`].
+    pub(in crate::segment) fn seek(
+        &mut self,
+        payload: &Bytes,
+    ) -> Option<BoxFuture<'static, Option<Reference>>> {
+        let now = self.lane.now();
+        self.uploads()?.seek(payload, now)
+    }
+
+    /// The batch that is accepted now has this reference.
+    pub(super) fn refer(&mut self, offset: Offset, reference: Reference) {
+        if let Some(uploads) = self.uploads() {
+            uploads.refer(offset, reference);
+        }
+    }
+
+    /// Seeks a reference for a batch that has its offset already: a copy, or one whose payload holds its publish time. All later
+    /// entries wait for it.
+    pub(super) fn stage(&mut self, offset: Offset, payload: &Bytes) {
+        let now = self.lane.now();
+        if self.is_to_stage(payload)
+            && let Some(uploads) = self.uploads()
+        {
+            uploads.add(offset, payload, now);
         }
     }
 
@@ -86,7 +116,7 @@ impl Publishing {
         uploads.remove(Offset(header.base_offset));
         self.counts.staged = Staged::of(header);
         header.staged = None;
-        // The pin of an open ledger keeps staging objects, also if every upload has failed.
+        // The pin of an open ledger keeps staging objects, also if the ledger took no reference.
         if uploads.may_have_pin() && self.staged_until.is_none() {
             // Ledgers that share staging objects close together, so that their offloads read each object once.
             let age_ms = (self.shared.config().staged_ledger_age.as_millis() as u64).max(1);

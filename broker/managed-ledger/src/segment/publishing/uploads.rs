@@ -1,8 +1,9 @@
-//! The uploads of a data log's pending batches, and the pin of its open ledger (DL2). All of them run at once. A batch is sent when
-//! its [`Form`] is known, and is judged again by the next ledger's pin if it moves there.
+//! The references of a data log's pending batches, and the pin of its open ledger (DL2). Most batches bring their reference (see
+//! `arrivals.rs`). A batch is sent when its [`Form`] is known, and is judged again by the next ledger's pin if it moves there.
 
 use std::{
     collections::BTreeMap,
+    future::ready,
     task::{Context, Poll},
     time::Duration,
 };
@@ -41,8 +42,6 @@ enum Pin {
 
 #[derive(Clone, Debug)]
 enum Upload {
-    /// The payload is in a staging object already. It is uploaded again if that is too old.
-    Found(Reference, Bytes),
     Running,
     Done(Reference),
 }
@@ -52,7 +51,7 @@ fn form(pin: Pin, upload: Option<&Upload>) -> Form {
     match (pin, upload) {
         (_, None) | (Pin::Failed(_) | Pin::Retried, _) => Form::Payload,
         (Pin::Awaited, _) | (_, Some(Upload::Running)) => Form::Unknown,
-        (Pin::Held(oldest), Some(Upload::Found(reference, _) | Upload::Done(reference))) => {
+        (Pin::Held(oldest), Some(Upload::Done(reference))) => {
             match reference.object.generation >= oldest {
                 true => Form::Reference(*reference),
                 false => Form::Payload,
@@ -96,26 +95,34 @@ impl Uploads {
         self.waited_until
     }
 
-    /// Seeks a reference for the payload of the batch at this offset.
-    pub(super) fn add(&mut self, offset: Offset, payload: &Bytes, now: Instant) {
-        let oldest = match self.pin {
-            Pin::Awaited => 0,
-            Pin::Held(oldest) => oldest,
+    /// Finds the payload in a staging object, or begins its upload. None while the ledger takes no references.
+    pub(super) fn seek(
+        &mut self,
+        payload: &Bytes,
+        now: Instant,
+    ) -> Option<BoxFuture<'static, Option<Reference>>> {
+        match self.pin {
+            Pin::Awaited | Pin::Held(_) => {}
             Pin::Failed(retry_at) if retry_at <= now => {
                 self.pin = Pin::Retried;
-                return;
+                return None;
             }
-            Pin::Failed(_) | Pin::Retried => return,
-        };
-        let found = self.staging.find(self.segment.topic, payload);
-        match found.filter(|found| found.object.generation >= oldest) {
-            Some(found) => drop(self.pending.insert(offset, Upload::Found(found, payload.clone()))),
-            None => self.upload(offset, payload.clone()),
+            Pin::Failed(_) | Pin::Retried => return None,
         }
+        Some(match self.staging.find(self.segment.topic, payload) {
+            Some(found) => ready(Some(found)).boxed(),
+            None => self.staging.stage(self.segment, payload.clone()),
+        })
     }
 
-    fn upload(&mut self, offset: Offset, payload: Bytes) {
-        let staged = self.staging.stage(self.segment, payload);
+    /// The batch at this offset has this reference.
+    pub(super) fn refer(&mut self, offset: Offset, reference: Reference) {
+        self.pending.insert(offset, Upload::Done(reference));
+    }
+
+    /// Seeks a reference for the payload of the batch at this offset.
+    pub(super) fn add(&mut self, offset: Offset, payload: &Bytes, now: Instant) {
+        let Some(staged) = self.seek(payload, now) else { return };
         self.running.push(staged.map(move |reference| (offset, reference)).boxed());
         self.pending.insert(offset, Upload::Running);
     }
@@ -153,7 +160,6 @@ impl Uploads {
         if let Some(Poll::Ready(oldest)) = self.pinning.as_mut().map(|it| it.poll_unpin(context)) {
             (self.pinning, has_ended) = (None, true);
             self.pin = oldest.map_or(Pin::Failed(now + PIN_RETRY), Pin::Held);
-            self.upload_again_below(oldest.unwrap_or(0));
         }
         while let Poll::Ready(Some((offset, reference))) = self.running.poll_next_unpin(context) {
             has_ended = true;
@@ -166,19 +172,6 @@ impl Uploads {
             self.waited_until = now;
         }
         has_ended
-    }
-
-    fn upload_again_below(&mut self, oldest: u64) {
-        let too_old = self.pending.iter().filter_map(|(offset, upload)| match upload {
-            Upload::Found(found, payload) if found.object.generation < oldest => {
-                Some((*offset, payload.clone()))
-            }
-            _ => None,
-        });
-        let too_old: Vec<_> = too_old.collect();
-        for (offset, payload) in too_old {
-            self.upload(offset, payload);
-        }
     }
 }
 
@@ -194,12 +187,12 @@ mod tests {
         #[test]
         fn a_reference_needs_a_durable_object_under_the_pin_and_only_a_first_pin_is_awaited(
             (oldest, generation) in (0..4_u64, 0..4_u64),
-            (pin, upload) in (0..4_usize, 0..3_usize),
+            (pin, upload) in (0..4_usize, 0..2_usize),
         ) {
             let object = ObjectId { generation, time_ms: 0, nonce: 0 };
             let reference = Reference { object, object_bytes: 1, offset: 0, length: 1, crc32c: 0, topic: TopicId(1) };
             let pin = [Pin::Awaited, Pin::Held(oldest), Pin::Failed(Instant::now()), Pin::Retried][pin];
-            let uploads = [Upload::Running, Upload::Found(reference, Bytes::new()), Upload::Done(reference)];
+            let uploads = [Upload::Running, Upload::Done(reference)];
             let (is_held, is_durable) = (pin == Pin::Held(oldest), upload > 0);
             let found = form(pin, Some(&uploads[upload]));
             prop_assert_eq!(found == Form::Reference(reference), is_held && is_durable && generation >= oldest);
