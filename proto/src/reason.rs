@@ -201,7 +201,7 @@ reasons! {
         "Start every broker of the cluster with the same tier.url.";
     ReadDamaged, "READ_DAMAGED", DataLoss, Safe,
         "No readable copy of a stored entry was found; the message names its ledger and entry.",
-        "Bring back the bookies that hold it; the server keeps retrying.";
+        "Bring back the bookies or the object that hold it; the server keeps retrying.";
     PermissionDenied, "PERMISSION_DENIED", PermissionDenied, Never,
         "The principal is not authorized for this action.",
         "Ask an administrator for the grant that the message names.";

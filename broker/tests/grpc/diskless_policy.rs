@@ -1,17 +1,18 @@
 //! The policy `diskless` is set or refused, reaches its segments, and their bytes are shown where they are.
 
+use futures::future::join_all;
 use geminga_proto::{
     Feature,
     admin::v1::{DescribeTopicRequest, ListDiskUsageRequest, SetPoliciesRequest},
     reason::Reason,
-    v1::Policies,
+    v1::{Batch, Policies, PublishRequest},
 };
 use serde_json::json;
 
 use crate::{
     console::console,
     diskless::{Bucket, set_diskless},
-    harness::{Client, Cluster, eventually, reason},
+    harness::{Client, Cluster, batch, eventually, reason},
     newer::kill_and_hold_level,
     rest,
     tier::{self, TOPIC},
@@ -83,4 +84,19 @@ async fn staged_bytes_are_shown_as_such_and_not_as_bytes_on_bookies() {
     assert_eq!(tier::one(&client, TOPIC).await.bytes_staged, usage.staged_bytes);
     let topic = client.admin().describe_topic(DescribeTopicRequest { name: TOPIC.into() }).await;
     assert_eq!(topic.expect("described").into_inner().segments[0].staged_bytes, usage.staged_bytes);
+}
+
+#[tokio::test]
+async fn a_publish_without_a_name_is_stored_although_many_that_wait_with_it_are_refused() {
+    let (_cluster, client) = with_topic().await;
+    set_diskless(&client, TOPIC, true).await;
+    until_in_force(&client, Some(1)).await;
+    let publish = async |number: u8, expected_offset| {
+        let batch = Some(Batch { expected_offset, ..batch(0, 1, vec![b'a' + number; 1_000]) });
+        let request = PublishRequest { topic: TOPIC.into(), batch, ..PublishRequest::default() };
+        client.publisher().publish(request).await.map(drop).map_err(|status| reason(&status))
+    };
+    let refused = join_all((0..12).map(|number| publish(number, Some(99))));
+    let (refused, valid) = tokio::join!(biased; refused, publish(12, None));
+    assert_eq!((refused, valid), (vec![Err(Reason::UnexpectedOffset); 12], Ok(())));
 }

@@ -79,13 +79,14 @@ impl Collector {
         if (state.is_none() && self.is_bucket_unused) || !self.may_delete(cluster.as_ref()) {
             return Ok(());
         }
-        // A round that fails keeps all objects for another interval, and the generation does not rise.
-        self.metrics.pin_age.inc_by(self.interval.as_secs().cast_signed());
+        if state.is_some() {
+            // A round that fails keeps all objects for another interval, and the generation does not rise.
+            self.metrics.pin_age.inc_by(self.interval.as_secs().cast_signed());
+        }
         marker::check(&self.store, Purpose::Tier, Some(&self.cold)).await?;
         let generations = bucket::generations(&self.cold, &self.metrics).await?;
         if state.is_none() && generations.is_empty() {
             self.is_bucket_unused = true;
-            self.metrics.pin_age.set(0);
             return Ok(());
         }
         let stored = StoredState::read(state, self.base)?;

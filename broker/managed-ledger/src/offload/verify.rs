@@ -59,26 +59,31 @@ pub(crate) async fn verify(
             }
         }
     }
-    for listed in list.data.iter().filter(|listed| !in_objects(listed)) {
-        let Some(problem) = verify_staged(&resources, &view, listed).await else { continue };
-        let reported = TierProgress { ledger: listed.id, bytes_done, bytes_total, problem };
+    for ledger in list.data.iter().map(|listed| listed.id) {
+        let Some(problem) = verify_staged(&resources, &view, ledger).await else { continue };
+        let reported = TierProgress { ledger, bytes_done, bytes_total, problem };
         if watcher.send(reported).await.is_err() {
             return;
         }
     }
 }
 
-/// None for a ledger without references; otherwise the problem, which may be empty.
-async fn verify_staged(resources: &Resources, view: &View, listed: &Listed) -> Option<String> {
+/// The problem, which may be empty. None unless the ledger depends on staging objects, before and after the read.
+async fn verify_staged(resources: &Resources, view: &View, ledger: LedgerId) -> Option<String> {
+    let row = || {
+        let is_it = |row: &&Listed| row.id == ledger && row.stage() < Some(Stage::Uploaded);
+        view.list().data.iter().find(is_it).cloned()
+    };
+    let listed = row()?;
     let has_references = match listed.is_open() {
-        true => view.place_of(listed).await.map_or(true, |place| place.may_have_references),
+        true => view.place_of(&listed).await.is_ok_and(|place| place.may_have_references),
         false => listed.staged_bytes() > 0,
     };
     if !has_references {
         return None;
     }
-    let read = read_bookies(view, resources, listed.clone()).await;
-    Some(read.err().map(|error| format!("ledger {}: {error}", listed.id)).unwrap_or_default())
+    let read = read_bookies(view, resources, listed).await;
+    row().map(|_| read.err().map(|error| format!("ledger {ledger}: {error}")).unwrap_or_default())
 }
 
 async fn verify_object(

@@ -132,6 +132,11 @@ impl SegmentTask {
         {
             any = true;
             match waiting {
+                // It would be held, and a closing segment holds nothing.
+                Waiting::Batch(_, answer) if self.life.is_closing() && self.holds_batches() => {
+                    drop(answer.send(Err(PublishError::Closed)));
+                    self.refuse_arrivals();
+                }
                 Waiting::Batch(batch, answer) => self.publish(batch, reference, answer),
                 Waiting::Open(open, answer) => self.open_producer(open, answer),
             }

@@ -22,8 +22,8 @@ use super::{
     salvage::bring_back,
 };
 use crate::{
-    ManagedLedger, ManagedLedgerConfig, Outcome, PublishBatch, PublishError, ReadError, Settlement,
-    Start, Stored, StoredBatch, TierPolicy, ZoneReads, entry_header,
+    BacklogAction, ManagedLedger, ManagedLedgerConfig, Outcome, PublishBatch, PublishError,
+    ReadError, Settlement, Start, Stored, StoredBatch, TierPolicy, ZoneReads, entry_header,
     list::{Stage, Staged},
     read::View,
     staging::{Purpose, Staging},
@@ -187,6 +187,24 @@ async fn a_termination_refuses_a_batch_that_waits_for_its_upload() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_that_a_quota_would_hold_is_refused_as_closed_by_a_closing_segment() {
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    owner.log.create_cursor(SUB, Start::Earliest).await.expect("made");
+    let (backlog_quota_bytes, backlog_action) = (Some(1), BacklogAction::Hold);
+    owner.log.set_policy(TierPolicy { backlog_quota_bytes, backlog_action, ..policy(true) });
+    let mut sent = Vec::new();
+    for seconds in [5, 10] {
+        staging.with(|it| it.upload_time = Duration::from_secs(seconds));
+        sent.push(owner.send());
+        pass(1.0).await;
+    }
+    owner.log.close().await;
+    let outcomes = join_all(sent).await;
+    assert!(matches!(outcomes[..], [Ok(_), Err(PublishError::Closed)]), "{outcomes:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn nothing_is_staged_or_pinned_for_a_small_payload_or_below_the_feature_level() {
     let (world, staging) = (World::new().await, FakeStaging::new());
     let mut owner = Owner::new(&world, &staging).await;
@@ -327,6 +345,23 @@ async fn a_verification_names_a_missing_staging_object_of_the_open_ledger() {
         let step = steps.recv().await.expect("the ledger is checked");
         assert_eq!(!step.problem.is_empty(), is_missing, "{step:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_verification_spares_ledgers_that_are_consolidated_while_it_runs() {
+    let ((world, _cold), staging) = (cold_world().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    // More objects than the channel holds steps, so that the walk waits for its reader.
+    for _ in 0..20 {
+        owner.store(1).await;
+        all_steps(owner.log.offload_now(true).expect("begun")).await;
+    }
+    owner.store(1).await;
+    let steps = owner.log.verify_tier().expect("there is a store");
+    pass(900.0).await;
+    staging.with(|it| it.objects.clear());
+    let steps = all_steps(steps).await;
+    assert!(steps.len() >= 20 && steps.iter().all(|it| it.problem.is_empty()), "{steps:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -41,7 +41,7 @@ use crate::{
     stored::{receipt, to_publish},
 };
 
-/// The most anonymous producer sessions that one call tries.
+/// The most anonymous producer sessions that one call may lose. The refusals of other calls do not count: its deadline bounds those.
 const SESSIONS_MAX: u32 = 3;
 /// The most lookups that one call makes for a segment that is being moved.
 const OWNERS_MAX: u32 = 20;
@@ -356,8 +356,8 @@ async fn anonymous(
     let held = batch::admission(&batch).held_bytes();
     let divisible_bytes = divisible_bytes(segment, &batch);
     let ledger = segment.ledger();
-    let mut permit = Some(permit);
-    for _ in 0..SESSIONS_MAX {
+    let (mut permit, mut lost) = (Some(permit), 0);
+    while lost < SESSIONS_MAX {
         let permit = match permit.take() {
             Some(permit) => permit,
             None => shared.publish_bytes.acquire(held).await,
@@ -374,15 +374,12 @@ async fn anonymous(
             Ok(stored) => return Ok((hi_sequence, stored)),
             Err(error) => {
                 segment.anonymous().give_up(session).await;
-                let broken = matches!(
-                    error,
-                    PublishError::OutOfSequence { .. }
-                        | PublishError::UnknownProducer
-                        | PublishError::StaleStream
-                        | PublishError::ProducerFenced
-                );
-                if !broken {
-                    return Err(storage_errors::of_publish(&error));
+                match error {
+                    PublishError::OutOfSequence { .. } => {}
+                    PublishError::UnknownProducer
+                    | PublishError::StaleStream
+                    | PublishError::ProducerFenced => lost += 1,
+                    _ => return Err(storage_errors::of_publish(&error)),
                 }
             }
         }

@@ -495,7 +495,7 @@ class ReadDamaged(Refused):
     reason = "READ_DAMAGED"
     retry = Retry.SAFE
     meaning = "No readable copy of a stored entry was found; the message names its ledger and entry."
-    advice = "Bring back the bookies that hold it; the server keeps retrying."
+    advice = "Bring back the bookies or the object that hold it; the server keeps retrying."
 
 
 class PermissionDenied(Refused):

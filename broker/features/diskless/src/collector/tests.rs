@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use geminga_managed_ledger::{
     list::{Chapter, Counts, List, Log, Staged},
-    offload::store::Found,
+    offload::store::{Found, faulty::FaultyObjects},
 };
 use geminga_metadata::{
     Fault, FaultPlan, FaultyStore, Key, MemoryStore, Op, Revision, Txn, ensure_cluster,
@@ -294,4 +294,14 @@ async fn the_age_of_held_objects_grows_while_rounds_fail() {
         assert!(setup.collector.round().await.is_err());
         assert_eq!(setup.collector.metrics.pin_age.get(), age);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_store_holds_nothing_in_a_cluster_that_never_staged() {
+    let mut setup = Setup::new().await;
+    let (faults, cold) = FaultyObjects::in_memory();
+    faults.set_down(true);
+    (setup.collector.cold, setup.collector.is_bucket_unused) = (cold, false);
+    assert!(setup.collector.round().await.is_err());
+    assert_eq!(setup.collector.metrics.pin_age.get(), 0);
 }
