@@ -54,13 +54,14 @@ impl SegmentTask {
     }
 
     /// Holds, accepts or refuses a batch that came before any close, and waits for no upload.
+    /// A closing segment holds nothing, so its caller refuses a batch that would be held then.
     pub(super) fn publish(
         &mut self,
         batch: Box<PublishBatch>,
         reference: Option<Reference>,
         answer: Answer<Stored, PublishError>,
     ) {
-        match !self.life.is_closing() && self.holds_batches() {
+        match self.holds_batches() {
             true => self.quota.hold(batch, reference, answer),
             false => self.take_up_or_refuse(batch, reference, answer),
         }
