@@ -43,6 +43,7 @@ use geminga_subscriptions::{
         confirm_owner,
     },
 };
+use smallvec::SmallVec;
 use tokio::{
     task::coop::{consume_budget, unconstrained},
     time::Instant,
@@ -104,9 +105,7 @@ pub struct ReadBatch<B> {
 #[derive(Debug)]
 pub enum ReadOutcome<B> {
     /// With the offset for the next read.
-    Batches(Vec<ReadBatch<B>>, Offset),
-    /// The next read begins at its end.
-    One(ReadBatch<B>),
+    Batches(SmallVec<ReadBatch<B>, 1>, Offset),
     /// Nothing was converted: the next batch needs a [charge](ReadableSegment::await_charge) of this many bytes.
     NeedsCharge(u64),
 }
@@ -530,17 +529,17 @@ impl ReadableSegment<'_> {
                 if let Some(batch) = format.encode_run(&run) {
                     let (base, end) = (run.offsets().start, run.offsets().end);
                     let read = ReadBatch { base, end, batch, is_stored: true, charge: None };
-                    return Ok(ReadOutcome::One(read));
+                    return Ok(ReadOutcome::Batches(SmallVec::from([read]), end));
                 }
                 run.into_batches().map_err(|error| storage_errors::of_read(&error))?
             }
             Ok(LogRead::Batches(batches)) => batches,
             Err(error) => {
-                return Ok(ReadOutcome::Batches(Vec::new(), self.resume_offset(from, error)?));
+                return Ok(ReadOutcome::Batches(SmallVec::new(), self.resume_offset(from, error)?));
             }
         };
         if batches.is_empty() {
-            return Ok(ReadOutcome::Batches(Vec::new(), reader.position()));
+            return Ok(ReadOutcome::Batches(SmallVec::new(), reader.position()));
         }
         let mut planner = ConversionPlanner::new(bytes_max);
         while let Some(batch) = planner.next_index().and_then(|at| batches.get(at)) {
@@ -563,7 +562,8 @@ impl ReadableSegment<'_> {
         let joined = self.segment.ledger().join_chunks(batches, PayloadFormat::Native, bytes_max);
         let batches = joined.await.map_err(|error| storage_errors::of_read(&error))?;
         let _decoding = self.groups.core.large_reads.turn_to_decode(plan.largest_bytes).await;
-        let (mut all, mut bytes, mut next) = (Vec::with_capacity(batches.len()), 0, from);
+        let mut all = SmallVec::<_, 1>::with_capacity(batches.len());
+        let (mut bytes, mut next) = (0, from);
         // A batch may be larger in the client's format.
         for (n, stored) in batches.iter().enumerate() {
             if !all.is_empty() && bytes >= bytes_max {

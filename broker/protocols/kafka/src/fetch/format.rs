@@ -17,6 +17,8 @@ const COPIED_BELOW_BYTES: usize = 32 << 10;
 /// The largest buffer that small runs share. Its unused end is not charged: that is less than one such run, except in a Fetch's last buffer.
 const SHARED_BYTES: usize = 32 << 10;
 const SMALL_RUN_BYTES_MAX: usize = SHARED_BYTES / 8;
+/// From this many partitions on, the small runs of an answer share their buffers.
+const SHARING_PARTITIONS_MIN: usize = 4;
 
 pub(super) struct KafkaFormat<'a> {
     pub(super) metrics: &'a KafkaMetrics,
@@ -24,10 +26,35 @@ pub(super) struct KafkaFormat<'a> {
     pub(super) has_markers: bool,
     /// Without them no run is copied.
     pub(super) buffers: Option<&'a Buffers>,
-    /// The free part of the buffer for small runs. Without it each gets its own.
-    pub(super) shared: Option<Mutex<BytesMut>>,
-    /// The number of partitions whose runs share it.
-    pub(super) partitions: usize,
+    pub(super) shared: SharedBuffer,
+}
+
+/// The buffer that the small runs of one answer share.
+#[derive(Default)]
+pub(super) struct SharedBuffer {
+    free: Mutex<BytesMut>,
+    partitions: usize,
+}
+
+impl SharedBuffer {
+    pub(super) fn for_partitions(self, partitions: usize) -> Self {
+        Self { partitions, ..self }
+    }
+
+    /// `None` if the run should get a buffer of its own. A new buffer has space for one such run of each partition, so a small answer
+    /// keeps little memory.
+    fn take(&self, bytes: usize) -> Option<BytesMut> {
+        if self.partitions < SHARING_PARTITIONS_MIN || bytes > SMALL_RUN_BYTES_MAX {
+            return None;
+        }
+        let mut free = self.free.lock();
+        if free.capacity() < bytes {
+            *free =
+                BytesMut::with_capacity(bytes.saturating_mul(self.partitions).min(SHARED_BYTES));
+        }
+        free.resize(bytes, 0);
+        Some(free.split())
+    }
 }
 
 /// Records that an answer takes whole or not at all.
@@ -70,8 +97,7 @@ impl ClientBatchFormat for KafkaFormat<'_> {
             return None;
         }
         let buffers = self.buffers?;
-        if let Some(shared) = self.shared.as_ref().filter(|_| bytes <= SMALL_RUN_BYTES_MAX) {
-            let mut part = take_part(&mut shared.lock(), bytes, self.partitions);
+        if let Some(mut part) = self.shared.take(bytes) {
             let messages = write_run(run.payloads(), &mut part)?;
             return Some(ClientBatch::Run { bytes: part.freeze(), messages });
         }
@@ -93,15 +119,6 @@ impl ClientBatchFormat for KafkaFormat<'_> {
     }
 }
 
-/// A new buffer has space for one such run of each partition, so a small answer keeps little memory.
-fn take_part(free: &mut BytesMut, bytes: usize, partitions: usize) -> BytesMut {
-    if free.capacity() < bytes {
-        *free = BytesMut::with_capacity(bytes.saturating_mul(partitions).min(SHARED_BYTES));
-    }
-    free.resize(bytes, 0);
-    free.split()
-}
-
 /// The pieces of a batch in an answer. They keep its charge until they are written.
 pub(super) fn pieces(read: ReadBatch<ClientBatch>) -> [Bytes; 2] {
     let [head, mut rest] = match read.batch {
@@ -121,9 +138,9 @@ mod tests {
     #[test]
     fn a_shared_buffer_has_space_for_one_run_of_each_partition_up_to_its_limit() {
         for (partitions, left) in [(4_usize, 300_usize), (1_000, SHARED_BYTES - 100)] {
-            let mut free = BytesMut::new();
-            assert_eq!(take_part(&mut free, 100, partitions).len(), 100);
-            assert_eq!(free.capacity(), left);
+            let shared = SharedBuffer::default().for_partitions(partitions);
+            assert_eq!(shared.take(100).map(|part| part.len()), Some(100));
+            assert_eq!(shared.free.lock().capacity(), left);
         }
     }
 }

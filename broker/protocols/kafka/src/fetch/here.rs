@@ -11,7 +11,6 @@ use geminga_publish::OmittedRun;
 use geminga_records::kafka::{abort_marker, skip};
 use geminga_runtime::budget::Permit;
 use geminga_subscriptions::conversion::ConversionCharge;
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -23,8 +22,6 @@ use crate::failure::Failure;
 
 /// Partitions that are read at the same time. Each may bring one batch more than it should.
 const READS_AT_ONCE: usize = 16;
-/// From this many partitions on, the small runs of an answer share their buffers.
-const SHARING_PARTITIONS_MIN: usize = 4;
 /// Some clients with older versions of Fetch hand a marker to the application, as segmentio/kafka-go does.
 const HIDES_MARKERS_SINCE: i16 = 11;
 /// Part of that client's default id. The version alone does not tell it from Sarama, which needs a fetch for each offset of a gap.
@@ -180,10 +177,9 @@ impl Fetch<'_> {
             self.header.version >= HIDES_MARKERS_SINCE || !self.header.client_id.contains(KAFKA_GO);
         // A follower gets the places of the batches, and not their bytes.
         let buffers = self.client.kafka.fetch_buffers.pool().filter(|_| !self.omits);
-        let shared = (self.local.len() >= SHARING_PARTITIONS_MIN)
-            .then(|| Mutex::new(std::mem::take(&mut self.shared)));
-        let (metrics, partitions) = (&self.client.kafka.metrics, self.local.len());
-        let format = KafkaFormat { metrics, has_markers, buffers, shared, partitions };
+        let shared = std::mem::take(&mut self.shared).for_partitions(self.local.len());
+        let metrics = &self.client.kafka.metrics;
+        let format = KafkaFormat { metrics, has_markers, buffers, shared };
         let has_more = |part: &LocalPart<'_>| {
             part.bytes_left > 0 && part.next < part.reader.end() && part.reader.pause().is_zero()
         };
@@ -226,10 +222,6 @@ impl Fetch<'_> {
                     Ok(ReadOutcome::Batches(batches, next)) => {
                         self.take(n, (batches, next), held, bytes_max)
                     }
-                    Ok(ReadOutcome::One(batch)) => {
-                        let next = batch.end;
-                        self.take(n, ([batch], next), held, bytes_max);
-                    }
                     Ok(ReadOutcome::NeedsCharge(bytes))
                         if self.bytes == 0 && matches!(wait, ChargeWait::Allowed) =>
                     {
@@ -243,7 +235,7 @@ impl Fetch<'_> {
                 }
             }
         }
-        self.shared = format.shared.map(Mutex::into_inner).unwrap_or_default();
+        self.shared = format.shared;
         // kafka-go passes a gap only if the answer comes before its deadline.
         let is_gap =
             |part: &LocalPart<'_>| part.from < part.next && part.answer.records.0.is_empty();

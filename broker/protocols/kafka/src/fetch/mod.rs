@@ -23,7 +23,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
 use geminga_groups::Isolation;
 use geminga_kafka_protocol::{
     Code, RequestHeader,
@@ -94,8 +93,8 @@ struct Fetch<'a> {
     /// Nothing is gained by waiting: something has failed or did not fit, or the time is up.
     is_due: bool,
     held: Vec<Permit>,
-    /// The free part of the buffer for small runs, between two rounds of reads.
-    shared: BytesMut,
+    /// It lasts from one round of reads to the next.
+    shared: format::SharedBuffer,
 }
 
 #[boxed]
@@ -132,7 +131,7 @@ pub(super) async fn fetch(
         answers: BTreeMap::new(),
         bytes: 0,
         held: Vec::new(),
-        shared: BytesMut::new(),
+        shared: format::SharedBuffer::default(),
     };
     let mut has_waited = false;
     loop {

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{
     Fetch, Key, PLACING_MAX, PartitionAnswer, READ_MAX, READ_UNCOMMITTED,
-    format::{KafkaFormat, pieces},
+    format::{KafkaFormat, SharedBuffer, pieces},
     late,
 };
 use crate::{client::Client, failure::Failure, in_turns, relay};
@@ -281,7 +281,7 @@ async fn fill(
     let (records, metrics) = (&mut fetched.records.0, &client.kafka.metrics);
     // A run has no aborted records.
     let format =
-        KafkaFormat { metrics, has_markers: false, buffers: None, shared: None, partitions: 0 };
+        KafkaFormat { metrics, has_markers: false, buffers: None, shared: SharedBuffer::default() };
     // Decoded records are in one piece.
     let mut sent = records.pop().unwrap_or_default();
     let (mut messages, mut taken) = (Batch::count_all(sent.clone()), 0);
