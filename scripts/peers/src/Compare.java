@@ -2,6 +2,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -25,11 +26,11 @@ final class Compare {
     private Compare(Options options) {
         this.options = options;
         geminga = new Geminga(options.executable(), options.bookies());
-        rounds = new Rounds(options.rounds(), geminga);
+        rounds = new Rounds(options.rounds(), geminga, title -> !options.isHeadline() || HeadlineTable.shows(title), new LinkedHashMap<>());
         clusters = new ClusterRows(options, rounds);
     }
 
-    public static void main(String[] args) {
+    public static void main(String[] args) throws Exception {
         Runtime.getRuntime().addShutdownHook(new Thread(Machine::cleanUp));
         // The clients' threads would keep the JVM alive.
         Thread.currentThread().setUncaughtExceptionHandler((thread, failure) -> {
@@ -39,7 +40,7 @@ final class Compare {
         System.exit(run(args));
     }
 
-    private static int run(String[] args) {
+    private static int run(String[] args) throws Exception {
         if (List.of(args).contains("--help")) {
             System.out.println(Options.USAGE);
             return 0;
@@ -54,12 +55,14 @@ final class Compare {
         System.out.printf("%d cores, Java %s, medians of %d rounds%n", Runtime.getRuntime().availableProcessors(), Runtime.version(), options.rounds());
         if (options.against().isPresent()) return new Regressions(options).run();
         Compare compare = new Compare(options);
+        Headline headline = options.isHeadline() ? Headline.of(options) : null;
         int status = 0;
         for (String row : options.rows()) {
             long begun = System.nanoTime();
             try {
                 List<Report.Ratio> ratios = compare.measure(row);
-                if (!ratios.isEmpty()) new Report(options.output()).save(row, ratios);
+                if (headline != null) headline.save(row, compare.rounds.finished());
+                else if (!ratios.isEmpty()) new Report(options.output()).save(row, ratios);
                 System.err.printf("the row %s took %.0f s%n", row, Machine.secondsSince(begun));
             } catch (Exception failure) {
                 if (Machine.ending) return 1;
@@ -69,6 +72,7 @@ final class Compare {
                 status = 1;
             }
         }
+        if (headline != null) System.out.printf("%n%s%nThe tables and the chart are in %s%n", headline.write(), headline.directory());
         return status;
     }
 
@@ -87,7 +91,8 @@ final class Compare {
             case "throttled" -> clusters.throttled();
             case "cluster-pulsar" -> clusters.besidePulsar();
             case "large-batches" -> new StorageRows(options, rounds).largeBatches();
-            case "diskless", "diskless-counts" -> new DisklessRow(options, rounds).run(row.equals("diskless"));
+            // A diskless run lasts as long as its ledgers, which is too long for several rounds of the headline.
+            case "diskless", "diskless-counts" -> new DisklessRow(options, options.isHeadline() ? rounds.withCount(1) : rounds).run(row.equals("diskless"));
             case "small-syncs" -> new StorageRows(options, rounds).smallSyncs();
             case "instructions" -> new StorageRows(options, rounds).instructions();
             case "catch-up" -> catchUp();

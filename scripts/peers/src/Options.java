@@ -8,8 +8,8 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /** The command line. With `against`, the rows are those of `Regressions`. */
-record Options(Path executable, Optional<Path> against, List<String> rows, Path output, int rounds, int seconds, int warmup, int bookies,
-    int rate, int topics, int cpuTopics, int backlogMib, int tmpfsMib, int messages, int kafkaMib, int pulsarMib, int keyedRate,
+record Options(Path executable, Optional<Path> against, boolean isHeadline, List<String> rows, Path output, int rounds, int seconds, int warmup,
+    int bookies, int rate, int topics, int cpuTopics, int backlogMib, int tmpfsMib, int messages, int kafkaMib, int pulsarMib, int keyedRate,
     int sparsePartitions, int partitionKib, int largeMib, int rest, int delayedRate, int diskMb, int diskIops) {
     /** Those beside Kafka come first, because they share two clusters. The last of them leaves many partitions behind. */
     static final List<String> CLUSTER_ROWS =
@@ -28,10 +28,12 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
                               for these nine; highest, half-rate, cluster-catch-up, delayed, or speed for these four with commits and backlog;
                               throttled, diskless; rust, python, go, java, typescript, kafka, mirror, pulsar, rabbitmq, rocketmq, remoting,
                               diskless-counts, which are not in the table of ratios
+          headline            the manual's tables and chart, with --rounds 3: one workload each of keyed, commits, backlog, cluster-catch-up,
+                              publish, rabbitmq and diskless, which has one round. Name some of these rows to repeat only them
           --against EARLIER   compare with this executable instead of peers; exit with 1 if something is worse by more than a tenth.
                               The rows are then volume, batches, commits, keyed, backlog, delayed, compressed, waiting, catch-up, publish,
                               latency, all by default, with --rounds 3 --seconds 3 --rest 45 --backlog-mib 1024
-          --output target/peers  the directory for ratios.md and ratios.svg
+          --output target/peers  the directory for ratios.md, ratios.svg and headline/
           --rounds 5          runs of each system
           --seconds 4         the counted time of a run; half of it in the row transactions, and 15 times as much for a diskless topic
           --warmup 12         seconds of the row's load that a peer gets before the rounds
@@ -69,7 +71,9 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
         numbers.putAll(Map.of("--delayed-rate", 100_000, "--disk-mb", 125, "--disk-iops", 3_000));
         boolean hasPeers = !List.of(args).contains("--against");
         if (!hasPeers) numbers.putAll(Map.of("--rounds", 3, "--seconds", 3, "--rest", 45, "--backlog-mib", 1_024));
-        List<String> known = hasPeers ? Stream.concat(TABLE.stream(), OTHER_ROWS.stream()).toList() : Regressions.ROWS;
+        boolean isHeadline = hasPeers && List.of(args).contains("headline");
+        if (isHeadline) numbers.put("--rounds", 3);
+        List<String> known = isHeadline ? HeadlineTable.ROWS : hasPeers ? Stream.concat(TABLE.stream(), OTHER_ROWS.stream()).toList() : Regressions.ROWS;
         List<String> rows = new ArrayList<>();
         Optional<Path> against = Optional.empty();
         Path output = Path.of("target/peers");
@@ -77,7 +81,9 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
             String word = args[i];
             if (known.contains(word)) {
                 rows.add(word);
-            } else if (hasPeers && List.of("cluster", "speed").contains(word)) {
+            } else if (isHeadline && word.equals("headline")) {
+                continue;
+            } else if (hasPeers && !isHeadline && List.of("cluster", "speed").contains(word)) {
                 rows.addAll(word.equals("cluster") ? CLUSTER_ROWS : SPEED_ROWS);
             } else if (word.equals("--against")) {
                 if (++i == args.length || !isExecutable(args[i])) throw new IllegalArgumentException("--against takes the path of an executable");
@@ -86,17 +92,17 @@ record Options(Path executable, Optional<Path> against, List<String> rows, Path 
                 if (++i == args.length) throw new IllegalArgumentException("--output takes a directory");
                 output = Path.of(args[i]);
             } else if (!numbers.containsKey(word)) {
-                throw new IllegalArgumentException(word + " is neither an option nor a row " + (hasPeers ? "beside peers" : "of --against"));
+                throw new IllegalArgumentException(word + " is neither an option nor a row " + (isHeadline ? "of headline" : hasPeers ? "beside peers" : "of --against"));
             } else if (++i < args.length && args[i].matches("[1-9][0-9]{0,5}")) {
                 numbers.put(word, Integer.parseInt(args[i]));
             } else {
                 throw new IllegalArgumentException(word + " takes a number from 1 to 999999");
             }
         }
-        if (!hasPeers) rows = rows.isEmpty() ? known : known.stream().filter(rows::contains).toList();
+        if (!hasPeers || isHeadline) rows = rows.isEmpty() ? known : known.stream().filter(rows::contains).toList();
         // The row cpu comes just before publish: they share a Pulsar, and its CPU is counted before it has a flood to clean up.
         if (rows.isEmpty()) rows = List.of("catch-up", "cpu", "publish", "publish-tmpfs", "latency", "latency-tmpfs", "topics", "transactions");
-        return new Options(Path.of(args[0]).toAbsolutePath(), against, rows, output, numbers.get("--rounds"), numbers.get("--seconds"),
+        return new Options(Path.of(args[0]).toAbsolutePath(), against, isHeadline, rows, output, numbers.get("--rounds"), numbers.get("--seconds"),
             numbers.get("--warmup"), numbers.get("--bookies"), numbers.get("--rate"), numbers.get("--topics"), numbers.get("--cpu-topics"),
             numbers.get("--backlog-mib"), numbers.get("--tmpfs-mib"), numbers.get("--messages"), numbers.get("--kafka-mib"),
             numbers.get("--pulsar-mib"), numbers.get("--keyed-rate"), numbers.get("--sparse-partitions"), numbers.get("--partition-kib"),

@@ -21,11 +21,12 @@ record RabbitMqRow(Options options, Geminga geminga, Rounds rounds, Path home) {
             long begun = System.nanoTime();
             do flow(theirs, rabbitmq, 0); while (Machine.secondsSince(begun) < options.warmup());
             for (int backlog : List.of(0, BACKLOG)) {
+                String title = String.format(Locale.ROOT, "%,d messages of 1 KiB by PerfTest, behind a backlog of %,d", options.messages(), backlog);
+                if (!rounds.chosen().test(title)) continue;
                 for (String address : backlog == 0 ? List.<String>of() : List.of(rabbitmq, amqp)) {
                     perfTest(address, "--consumers", 0, "--pmessages", backlog);
                 }
-                rounds.run(String.format(Locale.ROOT, "%,d messages of 1 KiB by PerfTest, behind a backlog of %,d", options.messages(), backlog),
-                    new Rounds.Entrant(peer, () -> flow(theirs, rabbitmq, backlog)),
+                rounds.run(title, new Rounds.Entrant(peer, () -> flow(theirs, rabbitmq, backlog)),
                     new Rounds.Entrant(geminga.name(), () -> flow(ours, amqp, backlog)));
             }
         }

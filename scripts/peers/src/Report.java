@@ -5,6 +5,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.function.Function;
 
 /** The table and the chart of ratios. Each row is saved by itself, so a later run can repeat one row and keep the others. */
 record Report(Path directory) {
@@ -46,7 +47,8 @@ record Report(Path directory) {
             if (Files.exists(saved)) all.addAll(List.of(new Gson().fromJson(Files.readString(saved), Ratio[].class)));
         }
         Files.writeString(directory.resolve("ratios.md"), table(all));
-        Files.writeString(directory.resolve("ratios.svg"), chart(all.stream().filter(ratio -> ratio.theirs() > 0).toList()));
+        Files.writeString(directory.resolve("ratios.svg"),
+            chart("Geminga's results divided by those of other systems", all.stream().filter(ratio -> ratio.theirs() > 0).toList(), Ratio::text));
     }
 
     private static String table(List<Ratio> ratios) {
@@ -56,18 +58,18 @@ record Report(Path directory) {
     }
 
     /** It has its own background, so it reads the same on light and dark pages. */
-    private static String chart(List<Ratio> ratios) {
+    static String chart(String title, List<Ratio> ratios, Function<Ratio, String> text) {
         int width = LABELS + PLOT + 90;
         int bottom = TOP + LINE * ratios.size();
         int middle = LABELS + PLOT / 2;
         StringBuilder svg = new StringBuilder("""
             <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13" fill="#1f2328" role="img">
-            <title>Geminga's results divided by those of other systems</title>
+            <title>%s</title>
             <rect width="100%%" height="100%%" rx="8" fill="#f6f8fa"/>
             <text x="%d" y="20" text-anchor="end">&#8592; Geminga is worse</text>
             <text x="%d" y="20">Geminga is better &#8594;</text>
             <text x="%d" y="42" text-anchor="end">ratio</text>
-            """.formatted(width, bottom + 12, middle - 10, middle + 10, width - 14));
+            """.formatted(width, bottom + 12, title, middle - 10, middle + 10, width - 14));
         for (int step = -DOUBLINGS; step <= DOUBLINGS; step++) {
             int x = middle + step * PLOT / (2 * DOUBLINGS);
             svg.append("""
@@ -82,7 +84,7 @@ record Report(Path directory) {
                 <text x="14" y="%d">%s: %s</text><text x="14" y="%d" font-size="10" fill="#59636e">%s</text>
                 <rect x="%d" y="%d" width="%d" height="16" fill="%s"/><text x="%d" y="%d" text-anchor="end">%s</text>
                 """.formatted(y + 10, ratio.work(), ratio.figure() == Figure.RATE ? "rate" : ratio.figure().heading.split(",")[0], y + 21, ratio.peer(),
-                middle + Math.min(length, 0), y + 3, Math.max(Math.abs(length), 1), length < 0 ? "#bc4c00" : "#0969da", width - 14, y + 16, ratio.text()));
+                middle + Math.min(length, 0), y + 3, Math.max(Math.abs(length), 1), length < 0 ? "#bc4c00" : "#0969da", width - 14, y + 16, text.apply(ratio)));
             y += LINE;
         }
         return svg.append("</svg>\n").toString();

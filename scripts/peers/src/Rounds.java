@@ -1,14 +1,24 @@
 import java.util.ArrayList;
 import java.util.EnumSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 
-/** Runs systems in turns and prints their table. */
-record Rounds(int count, Geminga geminga) {
+/** Runs systems in turns and prints their table. It skips the workloads whose titles are not `chosen`, and keeps the others in `finished`. */
+record Rounds(int count, Geminga geminga, Predicate<String> chosen, Map<String, List<Entrant>> finished) {
+    Rounds(int count, Geminga geminga) {
+        this(count, geminga, _ -> true, new LinkedHashMap<>());
+    }
+
+    Rounds withCount(int other) {
+        return new Rounds(other, geminga, chosen, finished);
+    }
+
     record Entrant(String name, Callable<Map<Figure, Double>> run, List<Map<Figure, Double>> results) {
         Entrant(String name, Callable<Map<Figure, Double>> run) {
             this(name, run, new ArrayList<>());
@@ -25,6 +35,7 @@ record Rounds(int count, Geminga geminga) {
 
     /** The first entrant is the peer. */
     void run(String title, Entrant... entrants) throws Exception {
+        if (!chosen.test(title)) return;
         List<Geminga.Sync> syncs = new ArrayList<>();
         int disturbed = 0;
         for (int round = 0; round < count; round++) {
@@ -37,6 +48,7 @@ record Rounds(int count, Geminga geminga) {
                 System.err.printf("round %d, %s: %s%n", round + 1, entrant.name(), describe(result));
             }
         }
+        finished.put(title, List.of(entrants));
         print(title, entrants);
         System.out.printf("%nAppend and sync of 4 KiB: p50 %s ms, p99 %s ms. Runs that began on a busy machine: %d of %d.%n",
             text(median(syncs.stream().map(Geminga.Sync::p50))), text(median(syncs.stream().map(Geminga.Sync::p99))), disturbed, count * entrants.length);
@@ -62,6 +74,7 @@ record Rounds(int count, Geminga geminga) {
 
     /** As `run`, where the last entrant is Geminga. Returns these of its results, each beside the peer's if there is one. */
     List<Report.Ratio> ratios(String title, List<Figure> reported, Entrant... entrants) throws Exception {
+        if (!chosen.test(title)) return List.of();
         run(title, entrants);
         Entrant peer = entrants[0];
         Entrant ours = entrants[entrants.length - 1];

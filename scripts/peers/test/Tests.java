@@ -22,6 +22,9 @@ final class Tests {
         theSummaryNamesWhatIsWorseOrFailed();
         theCommandLineChoosesRows();
         aDiskLimitHasTheFilesOfItsVersion();
+        theHeadlineHasItsOwnRowsAndWorkloads();
+        aHeadlineRatioAboveOneIsBetterForGeminga();
+        theHeadlineNamesRoundsAndMissingRows();
     }
 
     private static void aSearchEndsWithinATenthBelowTheCapacity() {
@@ -122,6 +125,38 @@ final class Tests {
         expect(List.of(Map.entry("io.max", "8:0 riops=3000 wiops=3000 rbps=125000000 wbps=125000000")), limit.settings(true, "8:0"));
         expect(List.of(Map.entry("blkio.throttle.write_iops_device", "8:0 3000"), Map.entry("blkio.throttle.read_bps_device", "8:0 125000000")),
             limit.settings(false, "8:0").subList(1, 3));
+    }
+
+    private static void theHeadlineHasItsOwnRowsAndWorkloads() {
+        expect(List.of(HeadlineTable.ROWS, 3), List.of(parse("headline").rows(), parse("headline").rounds()));
+        expect(List.of("keyed", "rabbitmq"), parse("rabbitmq headline keyed").rows());
+        for (String wrong : List.of("headline sparse", "headline speed", "headline --against " + EXECUTABLE)) expectRefusal(() -> parse(wrong));
+        expect(true, HeadlineTable.shows("backlog, batches of 1 KiB, the other 99"));
+        expect(false, HeadlineTable.shows("backlog, batches of 16 KiB, the other 99"));
+    }
+
+    private static HeadlineTable someHeadlineRows() {
+        return new HeadlineTable(Map.of(
+            "backlog", new HeadlineTable.Result("build", 3,
+                List.of(Map.of(Figure.RATE, 400_000.0, Figure.CPU, 1.25), Map.of(Figure.RATE, 812_345.0, Figure.CPU, 5.0))),
+            "diskless", new HeadlineTable.Result("build", 1, List.of(Map.of(Figure.CROSS_ZONE, 3.0, Figure.CONFIRM_P99, 100.0),
+                Map.of(Figure.CROSS_ZONE, 2.5), Map.of(Figure.CROSS_ZONE, 0.0, Figure.CONFIRM_P99, 400.0)))));
+    }
+
+    private static void aHeadlineRatioAboveOneIsBetterForGeminga() {
+        HeadlineTable table = someHeadlineRows();
+        expect(List.of("| reading a backlog of 99 partitions | msg/s | 812,000 | Kafka, no fsync | 400,000 | 2.0 |",
+            "| reading a backlog of 99 partitions | server CPU, µs a message | 5.0 | Kafka, no fsync | 1.25 | 0.25 |",
+            "| a diskless topic | cross-zone bytes per byte | 0.0 | Kafka, no fsync | 3.0 |  |"), table.table().lines().skip(2).limit(3).toList());
+        expect(true, table.chart().contains(">0.25</text>"));
+        expect(true, table.disklessTable().orElseThrow().contains("| cross-zone bytes per byte | 2.5 | 0.0 | 3.0 |"));
+    }
+
+    private static void theHeadlineNamesRoundsAndMissingRows() {
+        String table = someHeadlineRows().table();
+        for (String sentence : List.of("Results are medians of 3 rounds.", "Those for a diskless topic are of one round.", "Not measured: a quorum queue.")) {
+            expect(true, table.contains(sentence));
+        }
     }
 
     private static void expect(Object expected, Object actual) {
