@@ -125,6 +125,12 @@ pub trait Staging: Any + Debug + Send + Sync {
     /// Keeps all objects of the returned generation and of later ones for as long as this ledger's metadata exists. The ledger may
     /// then refer to those, and to no others. It ends in bounded time; with none, payloads go to the bookies.
     fn pin(&self, ledger: LedgerId) -> BoxFuture<'static, Option<u64>>;
+
+    /// The result of a [`Self::pin`] now, as far as this broker knows; 0 if it knows nothing. None of its ledgers has a newer pin.
+    fn oldest_accepted(&self) -> u64;
+
+    /// Counts a payload that stays in its entry because of its ledger's pin. [`Self::stage`] counts those that it gives no reference.
+    fn count_fallback(&self, bytes: u64);
 }
 
 pub type SharedStaging = Arc<dyn Staging>;

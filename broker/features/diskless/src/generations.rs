@@ -66,6 +66,16 @@ impl Generations {
         }
     }
 
+    /// See [`Staging::oldest_accepted`](geminga_managed_ledger::staging::Staging::oldest_accepted).
+    pub(crate) fn oldest_accepted(&self) -> u64 {
+        match *self.known.borrow() {
+            Known::Generation(generation) => {
+                StagingState { generation, ..StagingState::default() }.oldest_accepted()
+            }
+            Known::NotYet | Known::Overdue => 0,
+        }
+    }
+
     /// See [`Staging::pin`](geminga_managed_ledger::staging::Staging::pin). A pin that commits after its caller has given up only
     /// delays deletions, and a later call finds it.
     pub(crate) fn pin(self: &Arc<Self>, ledger: LedgerId) -> BoxFuture<'static, Option<u64>> {

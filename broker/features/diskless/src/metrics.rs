@@ -16,7 +16,7 @@ geminga_runtime::metrics! {
         requests: Family<OfOperation, Counter> = "geminga_diskless_store_requests",
             "Requests for staging objects without their retries, by operation: put, get, consolidate (a GET for consolidation), list or delete";
         pub staged_bytes: Counter = "geminga_diskless_staged_bytes", "Payload bytes that this broker has uploaded in staging objects";
-        pub fallback_bytes: Counter = "geminga_diskless_fallback_bytes", "Payload bytes that this broker could not stage, and passed on whole";
+        pub fallback_bytes: Counter = "geminga_diskless_fallback_bytes", "Payload bytes that this broker has passed on or stored whole, because they got no usable reference";
         pub store_failing: Gauge = "geminga_diskless_store_failing", "1 while the object store fails or is slow, so that this broker stages no payload";
         pub cache_bytes: Gauge = "geminga_diskless_cache_bytes", "Memory of the staging objects that this broker has uploaded or fetched";
         pub upload_duration: Histogram = "geminga_diskless_upload_duration" in Seconds, "Upload of a staging object",

@@ -185,6 +185,16 @@ impl Staging for InstalledStaging {
             None => Box::pin(std::future::ready(None)),
         }
     }
+
+    fn oldest_accepted(&self) -> u64 {
+        self.feature().map_or(0, |feature| feature.cluster.generations.oldest_accepted())
+    }
+
+    fn count_fallback(&self, bytes: u64) {
+        if let Some(feature) = self.feature() {
+            feature.metrics.fallback_bytes.inc_by(bytes);
+        }
+    }
 }
 
 struct BrokerCluster {

@@ -92,6 +92,14 @@ impl Staging for SharedObjects {
     fn pin(&self, ledger: LedgerId) -> BoxFuture<'static, Option<u64>> {
         self.fake.pin(ledger)
     }
+
+    fn oldest_accepted(&self) -> u64 {
+        self.fake.oldest_accepted()
+    }
+
+    fn count_fallback(&self, bytes: u64) {
+        self.fake.count_fallback(bytes);
+    }
 }
 
 impl SharedObjects {

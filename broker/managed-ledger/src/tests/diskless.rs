@@ -215,17 +215,30 @@ async fn nothing_is_staged_or_pinned_for_a_small_payload_or_below_the_feature_le
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_that_is_staged_already_is_not_uploaded_again_and_stays_in_its_entry_if_the_pin_is_newer()
- {
+async fn a_payload_that_is_staged_already_is_uploaded_again_only_if_its_reference_is_too_old() {
     let (world, staging) = (World::new().await, FakeStaging::new());
     staging.stage(SEGMENT, payload(1)).await.expect("staged");
     staging.with(|it| it.generation = 1);
     staging.stage(SEGMENT, payload(2)).await.expect("staged");
     let mut owner = Owner::new(&world, &staging).await;
     owner.store(2).await;
-    assert_eq!(generations(&world).await, [[None, Some(1)]]);
-    assert_eq!(staging.with(|it| it.uploads), 2);
+    assert_eq!(generations(&world).await, [[Some(1), Some(1)]]);
+    assert_eq!(staging.with(|it| (it.uploads, it.fallback_bytes)), (3, 0));
     owner.check_log(2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payload_that_repeats_is_uploaded_once_for_each_generation_and_never_stays_in_its_entry()
+{
+    let (world, staging) = (World::new().await, FakeStaging::new());
+    let mut owner = Owner::new(&world, &staging).await;
+    for generation in [0, 0, 1, 1] {
+        staging.with(|it| it.generation = generation);
+        let batch = PublishBatch { payload: payload(1), ..owner.batch() };
+        owner.log.publish(batch).await.expect("stored");
+    }
+    assert_eq!(generations(&world).await, [[Some(0), Some(0), Some(1), Some(1)]]);
+    assert_eq!(staging.with(|it| (it.uploads, it.fallback_bytes)), (2, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,6 +254,7 @@ async fn an_entry_that_waits_through_a_roll_is_judged_by_the_next_ledgers_pin() 
     owner.store(1).await;
     waiting.await.expect("stored");
     assert_eq!(generations(&world).await, [vec![Some(0)], vec![None, Some(1)]]);
+    assert_eq!(staging.with(|it| it.fallback_bytes), PAYLOAD_BYTES);
     owner.check_log(3).await;
 }
 
@@ -287,6 +301,7 @@ async fn after_a_failed_pin_payloads_go_to_the_bookies_until_a_later_attempt_suc
     owner.store(1).await;
     owner.store(1).await;
     assert_eq!(generations(&world).await, [[None, None, None, None, Some(0)]]);
+    assert_eq!(staging.with(|it| it.fallback_bytes), 4 * PAYLOAD_BYTES);
     owner.check_log(5).await;
 }
 
@@ -480,9 +495,11 @@ async fn a_pinned_ledger_closes_by_age_although_it_took_no_reference() {
     let (world, staging) = (World::new().await, FakeStaging::new());
     let day = Duration::from_secs(24 * 3600);
     let mut owner = Owner::with(&world, &staging, |config| config.idle_after = day).await;
-    staging.stage(SEGMENT, payload(1)).await.expect("staged");
+    staging.with(|it| it.upload_time = Duration::from_secs(5));
+    let waiting = owner.send();
+    pass(1.0).await;
     staging.with(|it| it.generation = 1);
-    owner.store(1).await;
+    waiting.await.expect("stored");
     pass(310.0).await;
     let row = world.list().await.data[0].clone();
     assert_eq!(staging.with(|it| it.pins.clone()), [row.id]);

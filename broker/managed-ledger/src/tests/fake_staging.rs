@@ -29,6 +29,7 @@ pub(super) struct State {
     /// Every attempt.
     pub(super) pins: Vec<LedgerId>,
     pub(super) resolved_bytes: u64,
+    pub(super) fallback_bytes: u64,
     /// One for each call of `resolve`, as `Debug` prints it.
     pub(super) purposes: Vec<String>,
 }
@@ -96,5 +97,13 @@ impl Staging for FakeStaging {
             (!it.refuses_pins).then_some(it.generation)
         });
         std::future::ready(oldest).boxed()
+    }
+
+    fn oldest_accepted(&self) -> u64 {
+        self.with(|it| it.generation)
+    }
+
+    fn count_fallback(&self, bytes: u64) {
+        self.with(|it| it.fallback_bytes += bytes);
     }
 }

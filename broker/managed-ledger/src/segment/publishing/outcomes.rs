@@ -125,7 +125,7 @@ impl Publishing {
             self.stored_in(id, &batch.header, &batch.producer);
         }
         self.shared.view.place(ledger, base, entry);
-        self.confirm_references(&mut batch.header);
+        self.confirm_references(&mut batch.header, &batch.payload);
         let counts = &mut self.counts;
         counts.entries = entry.0 + 1;
         counts.records += u64::from(count);

@@ -111,10 +111,12 @@ impl Publishing {
     }
 
     /// A batch is durable. Its header is an ordinary one from now on.
-    pub(super) fn confirm_references(&mut self, header: &mut EntryHeader) {
+    pub(super) fn confirm_references(&mut self, header: &mut EntryHeader, payload: &Bytes) {
         let Some(uploads) = &mut self.uploads else { return };
-        uploads.remove(Offset(header.base_offset));
-        self.counts.staged = Staged::of(header);
+        let before = std::mem::replace(&mut self.counts.staged, Staged::of(header));
+        let is_reference = self.counts.staged.references > before.references;
+        let stored_bytes = if is_reference { 0 } else { payload.len() as u64 };
+        uploads.remove(Offset(header.base_offset), stored_bytes);
         header.staged = None;
         // The pin of an open ledger keeps staging objects, also if the ledger took no reference.
         if uploads.may_have_pin() && self.staged_until.is_none() {

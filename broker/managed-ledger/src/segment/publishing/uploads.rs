@@ -95,21 +95,22 @@ impl Uploads {
         self.waited_until
     }
 
-    /// Finds the payload in a staging object, or begins its upload. None while the ledger takes no references.
+    /// Finds the payload in a staging object that the next ledger would accept too, or begins its upload. None while the ledger takes
+    /// no references.
     pub(super) fn seek(
         &mut self,
         payload: &Bytes,
         now: Instant,
     ) -> Option<BoxFuture<'static, Option<Reference>>> {
-        match self.pin {
-            Pin::Awaited | Pin::Held(_) => {}
-            Pin::Failed(retry_at) if retry_at <= now => {
-                self.pin = Pin::Retried;
-                return None;
-            }
-            Pin::Failed(_) | Pin::Retried => return None,
+        if matches!(self.pin, Pin::Failed(retry_at) if retry_at <= now) {
+            self.pin = Pin::Retried;
         }
-        Some(match self.staging.find(self.segment.topic, payload) {
+        if matches!(self.pin, Pin::Failed(_) | Pin::Retried) {
+            self.staging.count_fallback(payload.len() as u64);
+            return None;
+        }
+        let found = self.staging.find(self.segment.topic, payload);
+        Some(match found.filter(|it| it.object.generation >= self.staging.oldest_accepted()) {
             Some(found) => ready(Some(found)).boxed(),
             None => self.staging.stage(self.segment, payload.clone()),
         })
@@ -127,9 +128,11 @@ impl Uploads {
         self.pending.insert(offset, Upload::Running);
     }
 
-    /// The batch is durable.
-    pub(super) fn remove(&mut self, offset: Offset) {
-        self.pending.remove(&offset);
+    /// The batch is durable, with this many bytes of payload in its entry. They are counted if the pin has refused its reference.
+    pub(super) fn remove(&mut self, offset: Offset, stored_bytes: u64) {
+        if self.pending.remove(&offset).is_some() && stored_bytes > 0 {
+            self.staging.count_fallback(stored_bytes);
+        }
     }
 
     /// Whether the open ledger may have a pin. An attempt that has failed may still commit.
