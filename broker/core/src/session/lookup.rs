@@ -135,10 +135,11 @@ impl BrokerDirectory {
         }
         let (owner, bundle) =
             (shared.ownership.hint(id, 0).address, id.bundle(shared.catalog.bundles()));
-        let members = shared.ownership.members();
-        let found =
-            members.with(|view| view.follower(protocol, bundle, owner.as_str(), zone).cloned())?;
-        if shared.is_diskless_id(id.topic) { self.in_zone(id, zone) } else { Some(found) }
+        let is_diskless = shared.is_diskless_id(id.topic);
+        self.with(|view| match is_diskless {
+            true => view.follower_by_rank(protocol, bundle, &owner, zone).cloned(),
+            false => view.follower(protocol, bundle, &owner, zone).cloned(),
+        })
     }
 
     /// The zone in which a client that names this one, or none, should stay. None for an ordinary topic, and if all brokers share

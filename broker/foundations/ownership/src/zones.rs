@@ -42,6 +42,18 @@ impl PlacementView {
         let step = score(bundle, "").checked_rem(count as u64)? as usize;
         near.nth((rank * count + step) / ranks)
     }
+
+    /// As [`Self::follower`], for a diskless topic: the broker of [`Self::in_zone`], if it may follow the owner.
+    pub fn follower_by_rank(
+        &self,
+        protocol: &str,
+        bundle: Bundle,
+        owner: &str,
+        zone: &str,
+    ) -> Option<&String> {
+        let (id, _) = self.in_zone(protocol, bundle, owner, zone)?;
+        self.may_follow(id, protocol, owner, zone).then_some(id)
+    }
 }
 
 #[cfg(test)]
@@ -107,6 +119,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_diskless_topic_has_a_follower_where_an_ordinary_one_has_and_it_is_the_broker_of_the_zone(
+            view in views(), zone in zones(), bundle in 0..1_024u32,
+        ) {
+            let ordinary = view.follower(KAFKA, Bundle(bundle), "0", zone);
+            let expected = ordinary.map(|_| chosen(&view, KAFKA, bundle, zone).expect("it has one"));
+            prop_assert_eq!(view.follower_by_rank(KAFKA, Bundle(bundle), "0", zone).cloned(), expected);
+        }
+
         #[test]
         fn a_client_leaves_its_zone_only_if_no_broker_there_can_serve_it(
             view in views(), zone in zones(), protocol in select(&[GRPC, KAFKA][..]), bundle in 0..1_024u32,
