@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::TryStreamExt;
 use geminga_broker::Broker;
 use geminga_managed_ledger::{
@@ -51,14 +52,29 @@ impl Bucket {
 
     /// Whether a staging object holds this text.
     pub(crate) async fn has_staged(&self, text: &str) -> bool {
+        self.object_with(text).await.is_some()
+    }
+
+    /// Removes the staging object that holds this text, and returns it for [`Self::put_back`].
+    pub(crate) async fn remove_staged(&self, text: &str) -> (Path, Bytes) {
+        let (path, bytes) = self.object_with(text).await.expect("it is staged");
+        self.objects.delete(&path).await.expect("deleted");
+        (path, bytes)
+    }
+
+    pub(crate) async fn put_back(&self, (path, bytes): (Path, Bytes)) {
+        self.objects.put(&path, bytes.into()).await.expect("stored");
+    }
+
+    async fn object_with(&self, text: &str) -> Option<(Path, Bytes)> {
         for object in self.listed().await {
             let found = self.objects.get(&object.location).await.expect("it exists");
             let bytes = found.bytes().await.expect("read");
             if bytes.windows(text.len()).any(|window| window == text.as_bytes()) {
-                return true;
+                return Some((object.location, bytes));
             }
         }
-        false
+        None
     }
 
     async fn listed(&self) -> Vec<ObjectMeta> {

@@ -33,6 +33,7 @@ mod lives;
 mod logs;
 mod many;
 mod messages;
+mod missing_objects;
 mod moves;
 mod newer;
 mod object_stores;

@@ -100,6 +100,10 @@ impl<S: ConsumerStream> Consumers<S> {
         self.by_id.get(&id).is_some_and(Consumer::is_consuming)
     }
 
+    pub(super) fn is_as_queue(&self, id: u64) -> bool {
+        self.by_id.get(&id).is_some_and(|consumer| consumer.as_queue)
+    }
+
     pub(super) fn count_consuming(&self) -> u32 {
         self.by_id.values().map(|consumer| u32::from(consumer.is_consuming())).sum()
     }

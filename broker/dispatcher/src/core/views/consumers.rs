@@ -50,6 +50,12 @@ impl<'a, B: DispatchBatch> ConsumersView<'a, B> {
         self.tracker.members.is_feed(consumer)
     }
 
+    /// Whether a consumer holds any message.
+    #[must_use]
+    pub fn holds_any(&self, consumer: u64) -> bool {
+        self.tracker.members.get(consumer).is_some_and(|known| !known.held().is_empty())
+    }
+
     /// Whether a consumer has credit left.
     #[must_use]
     pub fn has_credit(&self, consumer: u64) -> bool {

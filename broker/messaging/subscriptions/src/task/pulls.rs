@@ -152,7 +152,9 @@ impl DispatcherTask {
 
     pub(super) fn end_pulls(&mut self, why: &Refusal) {
         self.watchers.end(why);
-        for (_, pull) in std::mem::take(&mut self.pulls) {
+        for (consumer, pull) in std::mem::take(&mut self.pulls) {
+            // Its credit ends too, or it would be given messages that nobody sees.
+            self.dispatcher.on_call_over(consumer);
             let _gone = pull.answer.send(Err(why.clone()));
         }
     }

@@ -19,6 +19,7 @@ use tokio::{
 
 use super::{
     DispatcherTask,
+    members::Member,
     queued::{Queued, queued},
     withheld::Withholding,
 };
@@ -317,10 +318,29 @@ impl DispatcherTask {
         tracing::warn!(topic = %id.topic, segment = id.segment, subscription = %self.name, %refusal, "read for a subscription failed");
         self.shared.core.metrics.refuse(refusal.reason);
         if matches!(refusal.reason, Reason::ReadDamaged | Reason::NewerVersion) {
-            // The waiting consumers are sent the reason; later ones will meet the error themselves.
-            self.end(&refusal);
+            self.report_unreadable(&refusal);
         }
         Ok(())
+    }
+
+    /// A failed read takes nothing from anybody. So only those get its reason who lose nothing by that: pulls, and native streams
+    /// without messages or unanswered settles. All others wait, as for a store that is down. Pulsar and AMQP clients always do, since
+    /// the end of their stream would close their consumer.
+    fn report_unreadable(&mut self, why: &Refusal) {
+        self.end_pulls(why);
+        if self.mode.takes_whole_batches() {
+            return;
+        }
+        for consumer in self.members.ids() {
+            let is_idle = |member: &Member| member.settles == 0 && member.ending.is_none();
+            if self.members.get(&consumer).is_some_and(is_idle)
+                && !self.members.is_as_queue(consumer)
+                && !self.dispatcher.consumers().holds_any(consumer)
+            {
+                self.lose(consumer);
+                self.finish(consumer, Err(why.clone()));
+            }
+        }
     }
 }
 

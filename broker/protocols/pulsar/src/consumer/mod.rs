@@ -1,7 +1,7 @@
 //! A consumer or a reader: its permits become the credit of a consume stream, its acks settles, and deliveries its messages.
 //!
-//! A stream that is too old, or whose token expires, is replaced unseen by the client, and so is a reader's after a move. Otherwise
-//! the end of the stream closes the consumer: the client reconnects, and gets its unacknowledged messages again.
+//! A stream that is too old, or whose token expires, is replaced unseen by the client, and so is a reader's after a move or a failed
+//! read. Otherwise the end of the stream closes the consumer: the client reconnects, and gets its unacknowledged messages again.
 
 mod acks;
 mod calls;
@@ -90,6 +90,8 @@ struct Consumer {
     delivered_below: u64,
     /// A reader has got the entries below this offset before, and gets only the unacknowledged ones again.
     rewound_from: u64,
+    /// The position at which a reader last logged that it cannot read.
+    unreadable_at: Option<u64>,
     unacked: Unacked,
     chunks: chunks::Chunks,
     /// See [`hash_ranges::HashRanges::filter`].
@@ -191,8 +193,7 @@ impl Consumer {
                     Ok(reply) => self.on_reply(reply.reply).await?,
                     Err(refusal) => match self.successor.take() {
                         Some(stream) => self.continue_on(stream),
-                        None if self.is_reader() && refusal.is_transient() => self.is_leaving = true,
-                        None => return Err(refusal),
+                        None => self.on_stream_ended(refusal)?,
                     },
                 },
                 () = &mut end_is_due => {
@@ -201,6 +202,20 @@ impl Consumer {
                 }
             }
         }
+    }
+
+    /// A reader waits at a message that cannot be read, by opening its stream again. For a subscription the dispatcher waits.
+    fn on_stream_ended(&mut self, refusal: Refusal) -> Result<(), Refusal> {
+        let is_unreadable = matches!(refusal.reason, Reason::ReadDamaged | Reason::NewerVersion);
+        if !(self.is_reader() && (is_unreadable || refusal.is_transient())) {
+            return Err(refusal);
+        }
+        let offset = self.delivered_below;
+        if is_unreadable && self.unreadable_at.replace(offset) != Some(offset) {
+            tracing::warn!(topic = %self.log.partition.name, offset, %refusal, "a Pulsar reader waits at a message that cannot be read");
+        }
+        self.is_leaving = true;
+        Ok(())
     }
 
     async fn on_reply(&mut self, reply: Option<Reply>) -> Result<(), Refusal> {

@@ -204,6 +204,7 @@ pub(super) async fn open(
         settled_below: opened.mark_delete_next,
         delivered_below: opened.mark_delete_next,
         rewound_from: 0,
+        unreadable_at: None,
         unacked: Unacked::default(),
         chunks: Chunks::default(),
         filter,
