@@ -1,4 +1,4 @@
-//! The measurements of docs/reference/performance.md that need real processes: `cargo measure NAME`. It prints them, and asserts
+//! The measurements that need real processes: `cargo measure NAME`. It prints them, and asserts
 //! nothing about speed, except that the retries of `overload` are on time. `backlog` and `kafka_allocations` assert their counts.
 
 #![allow(clippy::print_stdout, reason = "the printed measurements are its result")]

@@ -1,5 +1,4 @@
-//! The operator's measurements for docs/reference/performance.md: `cargo measure-kube`. It prints them, and asserts nothing about
-//! speed.
+//! The operator's measurements: `cargo measure-kube`. It prints them, and asserts nothing about speed.
 //!
 //! The defaults are `TOPICS=1000 RESYNC_MS=60000 cargo measure-kube`.
 
