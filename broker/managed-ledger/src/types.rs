@@ -116,8 +116,10 @@ pub struct ProducerOpened {
 #[derive(Debug)]
 pub struct PublishBatch {
     pub producer: ProducerId,
-    /// A wrapping producer has no streams. For the anonymous one, this tells its connections apart (DL1).
+    /// 0 for a wrapping producer, which has no streams.
     pub stream_number: u64,
+    /// Tells the connections of the anonymous producer apart (DL1). It has no effect for another producer.
+    pub connection: u64,
     pub prev: u64,
     pub lo: u64,
     pub hi: u64,

@@ -166,5 +166,5 @@ fn is_anonymous(batch: &PublishBatch) -> bool {
 }
 
 fn sender_of(batch: &PublishBatch) -> Sender {
-    (batch.producer.clone(), if is_anonymous(batch) { batch.stream_number } else { 0 })
+    (batch.producer.clone(), if is_anonymous(batch) { batch.connection } else { 0 })
 }

@@ -166,9 +166,9 @@ async fn batches_without_an_identity_keep_the_order_of_their_connection_through_
     let owner = Owner::new(&world, &staging).await;
     staging.with(|it| (it.upload_time, it.is_down) = (Duration::from_secs(5), true));
     let sent = [(1, payload(1)), (1, "small".into()), (2, "small".into())];
-    let sent = sent.map(|(stream_number, payload)| {
+    let sent = sent.map(|(connection, payload)| {
         let (producer, batch) = (WrappingSequence::ANONYMOUS.into(), owner.producer.batch(0, 1, 1));
-        owner.log.publish(PublishBatch { producer, stream_number, payload, ..batch })
+        owner.log.publish(PublishBatch { producer, connection, payload, ..batch })
     });
     assert_eq!(offsets(join_all(sent).await), [1, 2, 0]);
     assert_eq!(staging.with(|it| (it.uploads, it.pins.len())), (1, 0));

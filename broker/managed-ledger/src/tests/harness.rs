@@ -360,6 +360,7 @@ impl Producer {
         PublishBatch {
             producer: self.id.clone(),
             stream_number: self.stream,
+            connection: 0,
             prev,
             lo,
             hi,

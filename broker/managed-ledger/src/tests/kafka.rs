@@ -33,6 +33,7 @@ pub(super) fn produce(
     log.publish(PublishBatch {
         producer,
         stream_number: 0,
+        connection: 0,
         prev,
         lo,
         hi,

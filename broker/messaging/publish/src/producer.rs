@@ -335,8 +335,8 @@ impl SegmentProducer<'_> {
         let (permit, pending_batch) = reserved.begin(&segment, &traceparent);
         let batch = PublishBatch {
             producer,
-            // Connections with the same port only wait for each other's uploads.
-            stream_number: session.connection.peer().port().into(),
+            stream_number: 0,
+            connection: session.connection.sender_number(),
             prev,
             lo,
             hi,

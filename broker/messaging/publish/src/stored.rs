@@ -34,6 +34,7 @@ pub(super) fn to_publish(
     PublishBatch {
         producer: producer.id.clone(),
         stream_number,
+        connection: 0,
         prev: batch.prev_sequence,
         lo: batch.lo_sequence,
         hi: batch.hi_sequence,

@@ -115,6 +115,7 @@ pub async fn append_here(
         ledger.publish(PublishBatch {
             producer: producer.id.clone(),
             stream_number: 0,
+            connection: 0,
             prev: numbered.prev_sequence,
             lo: numbered.lo_sequence,
             hi: numbered.hi_sequence,

@@ -185,6 +185,7 @@ async fn a_load_aborts_an_open_transaction_of_a_coordinator_that_is_lost() {
     let stored = ledger.publish(PublishBatch {
         producer: open.expect("opened").id,
         stream_number: 0,
+        connection: 0,
         prev: 0,
         lo: 1,
         hi: 1,

@@ -506,6 +506,7 @@ impl Producer {
         PublishBatch {
             producer: Bytes::from(self.name.clone()),
             stream_number: self.stream,
+            connection: 0,
             prev,
             lo: *low,
             hi: *high,

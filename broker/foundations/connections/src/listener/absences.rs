@@ -189,6 +189,11 @@ pub(super) fn poll_unless<F: Future + Unpin>(
 }
 
 impl ConnectionLifetime {
+    /// A number that no connection has, and no earlier call has returned.
+    pub(super) fn unused_number(&self) -> u64 {
+        self.absences.connections.fetch_add(1, Ordering::Relaxed)
+    }
+
     pub fn is_over(&self) -> bool {
         self.absences.has_ended(&self.closed)
     }

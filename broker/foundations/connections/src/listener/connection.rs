@@ -82,6 +82,8 @@ struct OfRequest {
     received: Mutex<Option<ByteCharge>>,
     /// Whether this represents all requests of a logged-in client, rather than one request.
     is_login: bool,
+    /// See [`Connection::sender_number`].
+    relayed_number: OnceLock<u64>,
 }
 
 impl OfRequest {
@@ -92,6 +94,7 @@ impl OfRequest {
             stream: Mutex::new(None),
             received: Mutex::new(None),
             is_login,
+            relayed_number: OnceLock::new(),
         })
     }
 }
@@ -190,6 +193,15 @@ impl Connection {
 
     pub fn peer(&self) -> SocketAddr {
         self.inner.peer
+    }
+
+    /// Tells a broker's connections apart. A relayed stream has a number of its own, since it stands for one client's connection.
+    /// 0 without a socket.
+    pub fn sender_number(&self) -> u64 {
+        self.lifetime().map_or(0, |lifetime| match self.is_relayed() {
+            true => *self.request.relayed_number.get_or_init(|| lifetime.unused_number()),
+            false => lifetime.number,
+        })
     }
 
     pub fn client(&self) -> &ClientRecord {
@@ -474,5 +486,33 @@ impl Drop for StreamSlot {
     fn drop(&mut self) {
         let slots = usize::from(self.connection.pass().of_worker.is_none());
         self.connection.inner.streams.fetch_sub(slots, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeSet, time::Duration};
+
+    use prometheus_client::metrics::counter::Counter;
+
+    use super::{super::absences::BrokerAbsences, *};
+
+    #[tokio::test]
+    async fn each_connection_and_each_relayed_stream_keeps_a_number_of_its_own() {
+        let absences = BrokerAbsences::new(None, Duration::from_secs(1), Counter::default());
+        let [one, other] = [(); 2].map(|()| {
+            let lifetime = absences.lifetime(&absences.period());
+            Connection::new(NOWHERE, Handshake::default(), Some(lifetime), &BrokerLimits::default())
+        });
+        let request = |is_relayed| {
+            let mut pass = AuthContext::anonymous(NOWHERE);
+            pass.is_relayed = is_relayed;
+            one.with(pass, TenantAccount::default())
+        };
+        assert_eq!(request(false).sender_number(), one.sender_number());
+        let all = [&one, &other, &request(true), &request(true)];
+        let numbers = all.map(Connection::sender_number);
+        assert_eq!(BTreeSet::from(numbers).len(), 4);
+        assert_eq!(all.map(Connection::sender_number), numbers);
     }
 }

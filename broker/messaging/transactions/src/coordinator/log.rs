@@ -183,6 +183,7 @@ impl Writer {
         let batch = PublishBatch {
             producer: producer.id.clone(),
             stream_number: producer.stream_number,
+            connection: 0,
             prev: last,
             lo: last + 1,
             hi: last + 1,

@@ -251,6 +251,7 @@ impl Run {
             let receipt = log.publish(PublishBatch {
                 producer: producer.clone(),
                 stream_number,
+                connection: 0,
                 prev: sequence - 1,
                 lo: sequence,
                 hi: sequence,
