@@ -15,7 +15,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 final class DisklessRow {
     /** Batches a second: 20 MiB/s at 16 KiB. */
     private static final int RATE = 1_280;
-    /** A Kafka producer has five requests in flight, which must cover the time of an upload. */
+    /** A Kafka producer has five requests in flight, which must span the 250 ms between two uploads. More only adds to the latency. */
     private static final int LINGER_MS = 60;
     /** Seconds of load before the counted ones. */
     private static final int LEAD = 5;
