@@ -1,7 +1,7 @@
 //! The seam for diskless topics: a reference to a staging object may stand for a payload, on bookies and between brokers. In a
 //! broker's memory a batch always has its payload, so nothing else knows of references.
 
-use std::{any::Any, fmt::Debug, ops::Range, sync::Arc};
+use std::{any::Any, fmt::Debug, ops::Range, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use crc_fast::CrcAlgorithm;
@@ -104,6 +104,14 @@ pub enum ResolveError {
     Damaged(String),
 }
 
+/// The pin that keeps staging objects from being deleted, once it is older than it should get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OldPin {
+    pub ledger: LedgerId,
+    pub segment: SegmentId,
+    pub age: Duration,
+}
+
 /// A broker's staging objects.
 pub trait Staging: Any + Debug + Send + Sync {
     /// Queues the payload at once. The upload runs whether or not the future is polled. That resolves when the object is durable, or
@@ -125,6 +133,11 @@ pub trait Staging: Any + Debug + Send + Sync {
     /// Keeps all objects of the returned generation and of later ones for as long as this ledger's metadata exists. The ledger may
     /// then refer to those, and to no others. It ends in bounded time; with none, payloads go to the bookies.
     fn pin(&self, ledger: LedgerId) -> BoxFuture<'static, Option<u64>>;
+
+    /// Only the broker that deletes staging objects knows it.
+    fn old_pin(&self) -> Option<OldPin> {
+        None
+    }
 
     /// The result of a [`Self::pin`] now, as far as this broker knows; 0 if it knows nothing. None of its ledgers has a newer pin.
     fn oldest_accepted(&self) -> u64;

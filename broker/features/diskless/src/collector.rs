@@ -12,16 +12,18 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use geminga_core::context::SharedContext;
 use geminga_managed_ledger::{
     ColdStorage, TierError,
     marker::{self, Purpose},
+    staging::OldPin,
 };
 use geminga_metadata::{Cluster, SharedStore, TxnOutcome, keys};
 use geminga_proto::ids::{SegmentId, TopicId};
-use tokio::time::sleep;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use self::scan::OldestPin;
 use crate::{
@@ -31,18 +33,30 @@ use crate::{
 
 /// The broker at which this segment would be placed collects.
 const CLAIM: SegmentId = SegmentId { topic: TopicId(0), segment: 0 };
-/// A pin of this age is logged in every round.
+/// A pin of this age is logged in every round, and `geminga doctor` shows it.
 const PIN_AGE_WARNING: Duration = Duration::from_secs(3_600);
 /// The high bits of a generation hold the number of restores (DL4).
 const RESTORE_SHIFT: u32 = 56;
 
+/// The collector's finding for `geminga doctor`.
+pub(crate) type SharedOldPin = Arc<Mutex<Option<OldPin>>>;
+
 /// Starts this broker's collector, if it has an object store.
-pub(crate) fn start(core: &SharedContext, metrics: DisklessMetrics) {
+pub(crate) fn start(core: &SharedContext, metrics: DisklessMetrics, old_pin: SharedOldPin) {
     let Some(cold) = core.ownership.managed().cold_storage().cloned() else { return };
     let (store, interval) =
         (core.catalog.store().clone(), core.config.diskless.generation_interval);
     let base = core.catalog.cluster().generation_base_64();
-    let collector = Collector { store, cold, base, interval, metrics, is_bucket_unused: base == 0 };
+    let collector = Collector {
+        store,
+        cold,
+        base,
+        interval,
+        metrics,
+        is_bucket_unused: base == 0,
+        oldest: None,
+        old_pin,
+    };
     core.tasks.spawn("staging collector", run(core.clone(), collector));
 }
 
@@ -50,10 +64,19 @@ async fn run(core: SharedContext, mut collector: Collector) {
     loop {
         sleep(collector.interval).await;
         if !core.ownership.is_placed_here(CLAIM) {
-            collector.metrics.pin_age.set(0);
+            collector.oldest = None;
+            collector.report();
         } else if let Err(error) = Box::pin(collector.round()).await {
             collector.metrics.collection_failures.inc();
             tracing::info!(%error, "failed to delete staging objects; will retry");
+        }
+        let old_pin = *collector.old_pin.lock();
+        if let Some(OldPin { ledger, segment, age }) = old_pin {
+            let cache = &core.metadata_cache;
+            let name = cache.with_topic(segment.topic.visible(), |topic| topic.name.to_string());
+            let topic = name.unwrap_or_else(|| segment.topic.0.to_string());
+            let (segment, age_s) = (segment.segment, age.as_secs());
+            tracing::warn!(%ledger, topic, segment, age_s, "a ledger keeps staging objects from being deleted: run `geminga doctor`");
         }
     }
 }
@@ -68,10 +91,33 @@ struct Collector {
     metrics: DisklessMetrics,
     /// Whether a missing state means that no staging object exists. A restored backup may be older than the first one.
     is_bucket_unused: bool,
+    /// The result of the last scan of the pins.
+    oldest: Option<DatedPin>,
+    old_pin: SharedOldPin,
+}
+
+/// A pin, and the age that it had at a known time.
+#[derive(Clone, Debug)]
+struct DatedPin {
+    pin: OldestPin,
+    age_then: Duration,
+    then: Instant,
+}
+
+impl DatedPin {
+    fn age(&self) -> Duration {
+        self.age_then.saturating_add(self.then.elapsed())
+    }
 }
 
 impl Collector {
     async fn round(&mut self) -> Result<(), TierError> {
+        let result = Box::pin(self.collect()).await;
+        self.report();
+        result
+    }
+
+    async fn collect(&mut self) -> Result<(), TierError> {
         let read = [keys::staging_state(), keys::cluster(), keys::backup()];
         let (_, found) = self.store.get_many(&read).await?;
         let [state, cluster, backup] = [0, 1, 2].map(|at| found.get(at).and_then(Option::as_ref));
@@ -79,13 +125,7 @@ impl Collector {
         if (state.is_none() && self.is_bucket_unused) || !self.may_delete(cluster.as_ref()) {
             return Ok(());
         }
-        if state.is_some() {
-            // A round that fails keeps all objects for another interval, and the generation does not rise.
-            self.metrics.pin_age.inc_by(self.interval.as_secs().cast_signed());
-        }
-        marker::check(&self.store, Purpose::Tier, Some(&self.cold)).await?;
-        let generations = bucket::generations(&self.cold, &self.metrics).await?;
-        if state.is_none() && generations.is_empty() {
+        if state.is_none() && self.generations().await?.is_empty() {
             self.is_bucket_unused = true;
             return Ok(());
         }
@@ -94,7 +134,9 @@ impl Collector {
             restored::pin_ledgers(&self.store, &stored, self.base).await?;
         }
         let oldest = scan::drop_ended_pins(&self.store, pins::backed_up_to(backup)).await?;
-        self.report(stored.state, oldest.as_ref());
+        self.oldest = oldest.clone().map(|pin| self.dated(pin, stored.state));
+        // The object store comes after the scan, so that the oldest pin is known while that store fails.
+        let generations = self.generations().await?;
         // Objects of a restore that this cluster's history lacks are out of the generation's reach.
         let is_reachable = |of: &u64| of >> RESTORE_SHIFT <= self.base >> RESTORE_SHIFT;
         let newest = generations.iter().copied().filter(is_reachable).max();
@@ -112,6 +154,12 @@ impl Collector {
         Ok(())
     }
 
+    /// The generations that have objects in the cluster's store.
+    async fn generations(&self) -> Result<Vec<u64>, TierError> {
+        marker::check(&self.store, Purpose::Tier, Some(&self.cold)).await?;
+        Ok(bucket::generations(&self.cold, &self.metrics).await?)
+    }
+
     /// After a restore nothing is deleted until an operator has confirmed that the bookies' ledgers are accounted for (G3).
     fn may_delete(&self, cluster: Option<&Cluster>) -> bool {
         cluster.is_some_and(|cluster| {
@@ -119,15 +167,22 @@ impl Collector {
         })
     }
 
-    /// The generation rises in every round while there is a pin, so it measures the pin's age.
-    fn report(&self, state: StagingState, oldest: Option<&OldestPin>) {
-        let since = oldest.map_or(u64::MAX, |pin| pin.generation.max(self.base));
-        let rounds = u32::try_from(state.oldest_accepted().saturating_sub(since));
-        let age = self.interval.saturating_mul(rounds.unwrap_or(u32::MAX));
+    /// No time is stored with a pin. The generation rises in every round that succeeds while there is a pin, so it gives the least age.
+    fn dated(&self, pin: OldestPin, state: StagingState) -> DatedPin {
+        let rounds = state.oldest_accepted().saturating_sub(pin.generation.max(self.base));
+        let least = self.interval.saturating_mul(u32::try_from(rounds).unwrap_or(u32::MAX));
+        let known = self.oldest.as_ref().filter(|known| known.pin.generation == pin.generation);
+        let age_then = known.map_or(least, |known| known.age().max(least));
+        DatedPin { pin, age_then, then: Instant::now() }
+    }
+
+    fn report(&self) {
+        let age = self.oldest.as_ref().map_or(Duration::ZERO, DatedPin::age);
         self.metrics.pin_age.set(i64::try_from(age.as_secs()).unwrap_or(i64::MAX));
-        if let Some(OldestPin { ledger, owner, .. }) = oldest.filter(|_| age >= PIN_AGE_WARNING) {
-            let (topic, segment, age_s) = (owner.topic, owner.segment, age.as_secs());
-            tracing::warn!(%ledger, topic, segment, age_s, "a ledger keeps staging objects from being deleted");
-        }
+        let old = self.oldest.as_ref().filter(|_| age >= PIN_AGE_WARNING);
+        *self.old_pin.lock() = old.map(|DatedPin { pin, .. }| {
+            let segment = SegmentId { topic: TopicId(pin.owner.topic), segment: pin.owner.segment };
+            OldPin { ledger: pin.ledger, segment, age }
+        });
     }
 }

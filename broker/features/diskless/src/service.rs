@@ -13,7 +13,7 @@ use geminga_connections::{limits::TenantAccount, listener::Connection};
 use geminga_core::{LEASE_DEADLINE, Refusal, context::SharedContext};
 use geminga_managed_ledger::{
     ColdStorage, ManagedLedgers, TierError,
-    staging::{Purpose, Reference, ResolveError, Staging},
+    staging::{OldPin, Purpose, Reference, ResolveError, Staging},
 };
 use geminga_proto::{
     ids::{LedgerId, SegmentId, TopicId},
@@ -27,8 +27,13 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    cluster::Cluster, collector, generations::Generations, gets::stopping,
-    metrics::DisklessMetrics, objects::StagingObjects, resolve::fits_one_answer,
+    cluster::Cluster,
+    collector::{self, SharedOldPin},
+    generations::Generations,
+    gets::stopping,
+    metrics::DisklessMetrics,
+    objects::StagingObjects,
+    resolve::fits_one_answer,
     store::StagingStore,
 };
 
@@ -38,6 +43,7 @@ pub struct Diskless {
     metrics: DisklessMetrics,
     /// Made on first use.
     objects: OnceLock<StagingObjects>,
+    old_pin: SharedOldPin,
 }
 
 impl fmt::Debug for Diskless {
@@ -58,8 +64,12 @@ impl Diskless {
     #[must_use]
     pub fn new(core: &SharedContext, metrics: DisklessMetrics) -> Arc<Self> {
         let cluster = BrokerCluster { core: Arc::clone(core), generations: Generations::new(core) };
-        let diskless =
-            Arc::new(Self { cluster: Arc::new(cluster), metrics, objects: OnceLock::new() });
+        let diskless = Arc::new(Self {
+            cluster: Arc::new(cluster),
+            metrics,
+            objects: OnceLock::new(),
+            old_pin: SharedOldPin::default(),
+        });
         let staging = core.ownership.managed().staging().map(|staging| &**staging as &dyn Any);
         if let Some(installed) = staging.and_then(|it| it.downcast_ref::<InstalledStaging>()) {
             installed.0.send_replace(Arc::downgrade(&diskless));
@@ -69,7 +79,7 @@ impl Diskless {
 
     /// Starts the collector.
     pub fn start(&self) {
-        collector::start(&self.cluster.core, self.metrics.clone());
+        collector::start(&self.cluster.core, self.metrics.clone(), Arc::clone(&self.old_pin));
     }
 
     /// The service for other brokers.
@@ -184,6 +194,10 @@ impl Staging for InstalledStaging {
             Some(feature) => feature.cluster.generations.pin(ledger),
             None => Box::pin(std::future::ready(None)),
         }
+    }
+
+    fn old_pin(&self) -> Option<OldPin> {
+        self.feature().and_then(|feature| *feature.old_pin.lock())
     }
 
     fn oldest_accepted(&self) -> u64 {

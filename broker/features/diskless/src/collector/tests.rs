@@ -45,8 +45,16 @@ impl Setup {
         let faulty = FaultyStore::new(store.clone(), random, FaultPlan::default(), &tasks);
         let generations = Generations::over(Arc::new(faulty.clone()), 0, &tasks);
         let (cold, metrics) = (ColdStorage::in_memory(), DisklessMetrics::default());
-        let collector =
-            Collector { store, cold, base: 0, interval: INTERVAL, metrics, is_bucket_unused: true };
+        let collector = Collector {
+            store,
+            cold,
+            base: 0,
+            interval: INTERVAL,
+            metrics,
+            is_bucket_unused: true,
+            oldest: None,
+            old_pin: SharedOldPin::default(),
+        };
         Self { memory, faulty, generations, collector, cluster, tasks }
     }
 
@@ -287,13 +295,34 @@ async fn nothing_is_deleted_in_another_object_store_or_beside_a_damaged_pin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_age_of_held_objects_grows_while_rounds_fail() {
+async fn the_age_of_a_pin_counts_the_time_of_failed_rounds_and_an_old_pin_is_reported() {
+    let mut setup = Setup::new().await;
+    setup.open_and_pin(LEDGER).await;
+    let (faults, cold) = FaultyObjects::in_memory();
+    faults.set_down(true);
+    let working = std::mem::replace(&mut setup.collector.cold, cold);
+    assert!(setup.collector.round().await.is_err());
+    assert_eq!(*setup.collector.old_pin.lock(), None);
+    tokio::time::advance(PIN_AGE_WARNING).await;
+    assert!(setup.collector.round().await.is_err());
+    let age = setup.collector.metrics.pin_age.get();
+    assert!(age >= 3_600, "{age}");
+
+    setup.collector.cold = working;
+    setup.rounds(1).await;
+    assert!(setup.collector.metrics.pin_age.get() >= age, "a round that succeeds keeps the age");
+    assert_eq!(setup.collector.old_pin.lock().map(|pin| pin.ledger), Some(LEDGER));
+    setup.delete(LEDGER).await;
+    setup.rounds(2).await;
+    assert_eq!(*setup.collector.old_pin.lock(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_rounds_give_no_age_without_a_pin() {
     let mut setup = Setup::new().await;
     setup.put(keys::staging_state(), vec![1]).await;
-    for age in [100, 200] {
-        assert!(setup.collector.round().await.is_err());
-        assert_eq!(setup.collector.metrics.pin_age.get(), age);
-    }
+    assert!(setup.collector.round().await.is_err());
+    assert_eq!(setup.collector.metrics.pin_age.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]
