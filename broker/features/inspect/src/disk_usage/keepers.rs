@@ -5,7 +5,7 @@
 
 use geminga_managed_ledger::{
     TierPolicy,
-    list::{List, Listed, Stage},
+    list::{List, Listed, ListedState, Stage},
 };
 use geminga_proto::{
     admin::v1::{DiskUsage, Keeper, KeeperKind},
@@ -53,7 +53,12 @@ impl Log<'_> {
         }
         let rest = all - keepers.iter().map(|one| one.bytes).max().unwrap_or(0);
         let view = list.compacted.iter().chain(&list.compacting).map(Listed::bookie_bytes).sum();
-        let copies = list.data.iter().filter(|row| row.stage() == Some(Stage::Uploaded));
+        // A closed ledger with references leaves the bookies whatever the policy says (DL7).
+        let is_staged = |row: &&Listed| row.state == ListedState::Closed && row.staged_bytes() > 0;
+        let staged = list.data.iter().filter(is_staged).map(|row| row.counts.bytes).sum();
+        let copies =
+            list.data.iter().filter(|row| row.stage() == Some(Stage::Uploaded) && !is_staged(row));
+        keepers.push(keeper(KeeperKind::Staged, staged));
         keepers.push(keeper(KeeperKind::CompactedView, view));
         keepers.push(keeper(KeeperKind::OffloadedCopy, copies.map(Listed::bookie_bytes).sum()));
         keepers.extend(self.cursors.map(|_| keeper(KeeperKind::PendingDeletion, rest)));
@@ -146,6 +151,10 @@ pub(super) fn advise(keeper: &mut Keeper, topic: &str) {
             "These messages are in object storage, and also on bookies until delete_lag_ms has passed. Set or shorten that policy.",
             policies,
         ),
+        KeeperKind::Staged => (
+            "These messages stay in staging objects until their ledger is offloaded and has left the bookies, which takes minutes. If it takes longer, see the last error, and run `geminga doctor`.",
+            format!("geminga tier status {topic}"),
+        ),
         KeeperKind::PendingDeletion => (
             "Nothing needs these messages. They are deleted with the rest of their ledger, after it has closed.",
             format!("geminga tier status {topic}"),
@@ -173,6 +182,21 @@ mod tests {
         let cursors: Option<Vec<_>> = cursors.map(|all| all.iter().map(cursor).collect());
         let log = Log { list: &list, policy, cursors: cursors.as_deref(), unstable_from: None };
         log.usage(4_000).keepers.iter().map(|one| (one.kind(), one.bytes)).collect()
+    }
+
+    #[test]
+    fn the_delete_lag_keeps_only_an_uploaded_ledger_without_references() {
+        for (references, kind) in [(0, OffloadedCopy), (1, Staged)] {
+            let mut list = List::empty();
+            list.open(list::Log::Data, LedgerId(1)).expect("capacity");
+            let staged = list::Staged { bytes: references * 500, references };
+            list.close(LedgerId(1), Counts { records: 1, bytes: 600, staged, ..Counts::default() });
+            let (stage, objects) = (Stage::Uploaded, Vec::new().into());
+            list.data[0].offload = Some(list::Offload { stage, uuid: [0; 16], at_ms: 0, objects });
+            let log = Log { list: &list, policy: None, cursors: Some(&[]), unstable_from: None };
+            let kinds = Vec::from_iter(log.usage(0).keepers.iter().map(Keeper::kind));
+            assert_eq!(kinds, [NoRetention, kind]);
+        }
     }
 
     #[test]
