@@ -2,6 +2,7 @@
 //! change of the lowest priority. Uploads and object checks run outside the owner's task.
 
 use std::{
+    collections::BTreeSet,
     ops::Range,
     sync::{Arc, atomic::Ordering},
 };
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     change::{Bound, ChangeError, Current},
-    list::Listed,
+    list::{List, Listed, Stage},
     offload::{
         check::{Verdict, check},
         merge::WHOLE_OBJECTS_MAX,
@@ -50,6 +51,19 @@ pub(super) struct StepErrors {
     /// Why the last trim or deletion failed.
     pub(super) change: String,
     pub(super) compaction: String,
+    /// The ledgers whose upload has met a missing or damaged staging object, until they are uploaded or trimmed.
+    pub(super) damaged_staging: BTreeSet<LedgerId>,
+}
+
+impl StepErrors {
+    /// An error ends with its ledger. One whose upload has failed stays listed as uploading.
+    fn trimmed(&mut self, list: &List) {
+        self.change.clear();
+        self.damaged_staging.retain(|ledger| list.data.iter().any(|row| row.id == *ledger));
+        if list.data.iter().all(|row| row.stage() != Some(Stage::Uploading)) {
+            self.upload.clear();
+        }
+    }
 }
 
 /// The result of a list change that concerns old ledgers.
@@ -344,9 +358,16 @@ impl SegmentTask {
                 self.shared.metrics().upload_failures.inc();
                 if let UploadError::Staged(ResolveError::Damaged(why)) = &error {
                     self.shared.metrics().object_damage.inc();
+                    self.shared.errors.lock().damaged_staging.insert(ledger);
                     let SegmentId { topic, segment } = self.shared.segment;
                     let (topic, ledger) = (topic.0, ledger.0);
-                    tracing::error!(topic, segment, ledger, why, "staging object damaged");
+                    tracing::error!(
+                        topic,
+                        segment,
+                        ledger,
+                        why,
+                        "staging object damaged: `geminga doctor` names the topic and the next step"
+                    );
                 }
                 self.upload_failed(ledger, error.to_string());
             }
@@ -436,6 +457,7 @@ impl SegmentTask {
             Step::BeginUpload(ledger, uuid) => self.start_upload(ledger, uuid),
             Step::ListUpload(ledger) => {
                 self.shared.errors.lock().upload.clear();
+                self.shared.errors.lock().damaged_staging.remove(&ledger);
                 let listed = self.listed(ledger);
                 let (bytes, object_bytes) =
                     listed.map_or((0, 0), |one| (one.counts.bytes, one.object_bytes()));
@@ -458,9 +480,9 @@ impl SegmentTask {
             Step::LogStart(start) => self.log_start_stored(start),
             Step::Unbind(chapter, rows) => self.old_ledgers.unbound(chapter, &rows),
             Step::Trim(ledgers) => {
-                self.shared.errors.lock().change.clear();
                 self.shared.metrics().trimmed_ledgers.inc_by(ledgers as u64);
                 let list = self.changes.list();
+                self.shared.errors.lock().trimmed(list);
                 self.expiry.trimmed(list.first_offset);
                 self.old_ledgers.trimmed(list);
                 let first_offset = list.first_offset.0;

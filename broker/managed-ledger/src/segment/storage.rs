@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Command, ManagedLedger, Shared};
 use crate::{
     error::TierError,
-    list::{ListedState, Stage},
+    list::{Listed, ListedState, Stage},
     offload::verify::verify,
     policy::{CompactionPolicy, TierPolicy},
     types::{CompactionStatus, TierProgress, TierStatus},
@@ -85,6 +85,14 @@ impl ManagedLedger {
             status.bytes_objects += listed.object_bytes();
         }
         status
+    }
+
+    /// The newest ledger that cannot be offloaded, because one of its staging objects is missing or damaged.
+    #[must_use]
+    pub fn ledger_with_damaged_staging(&self) -> Option<Listed> {
+        let list = self.shared.view.list();
+        let errors = self.shared.errors.lock();
+        list.data.iter().rfind(|row| errors.damaged_staging.contains(&row.id)).cloned()
     }
 
     /// Offloads every closed ledger now, whatever the policy says; with `roll` the open one is closed first, if it holds

@@ -3,6 +3,7 @@
 
 mod checks;
 mod problems;
+mod staging;
 #[cfg(test)]
 mod tests;
 
@@ -39,7 +40,7 @@ pub(crate) async fn diagnose(
             None
         }
     };
-    let (setups, segments) = reports(&context.core).await;
+    let (setups, found) = reports(&context.core).await;
     let facts = ClusterFacts {
         at_ms: context.core.catalog.now_ms(),
         cluster: Some(cluster::describe(context, DescribeClusterRequest {}).await?),
@@ -49,14 +50,19 @@ pub(crate) async fn diagnose(
         policies: policies::get(&context.core, GetPoliciesRequest::default()).await?.own,
         etcd_members,
     };
-    let problems = problems::find(&facts, with_names(&context.core, segments));
+    let name_of = |id: TopicId| {
+        context.core.metadata_cache.with_topic(id.visible(), |topic| topic.name.to_string())
+    };
+    let of_staging = staging::problems(&found, facts.at_ms, name_of);
+    let mut problems = problems::find(&facts, with_names(&context.core, found.segments));
+    problems.extend(of_staging);
     Ok(DiagnoseResponse { checks: checks::run(&facts), facts: Some(facts), problems })
 }
 
-/// The setups of the brokers that report one, by id, and their segments with stuck messages.
-async fn reports(context: &BrokerContext) -> (Vec<BrokerSetup>, Vec<Segment>) {
-    let mut segments = stuck_segments(context);
-    let (mut setups, sent_ms) = (vec![own_setup(context)], context.catalog.now_ms());
+/// The setups of the brokers that report one, by id, and their findings as one report.
+async fn reports(context: &BrokerContext) -> (Vec<BrokerSetup>, ReportReply) {
+    let mut found = own_report(context);
+    let (mut setups, sent_ms) = (Vec::from_iter(found.setup.take()), context.catalog.now_ms());
     let request = ReportRequest { setup: true, ..ReportRequest::default() };
     let mut others = ask_others(context, request, None);
     while let Some((id, reply)) = others.next().await {
@@ -64,16 +70,19 @@ async fn reports(context: &BrokerContext) -> (Vec<BrokerSetup>, Vec<Segment>) {
         let Some(setup) = reply.setup.filter(|setup| setup.id == id) else { continue };
         let clock_skew_ms = skew_ms(setup.clock_ms, sent_ms, context.catalog.now_ms());
         setups.push(BrokerSetup { clock_skew_ms, ..setup });
-        segments.extend(reply.segments);
+        found.segments.extend(reply.segments);
+        found.damaged_staging.extend(reply.damaged_staging);
+        found.old_pin = found.old_pin.or(reply.old_pin);
     }
     setups.sort_by(|a, b| a.id.cmp(&b.id));
-    (setups, segments)
+    (setups, found)
 }
 
 /// This broker's answer to the doctor of another.
 pub fn own_report(context: &BrokerContext) -> ReportReply {
     let (setup, segments) = (Some(own_setup(context)), stuck_segments(context));
-    ReportReply { setup, segments, ..ReportReply::default() }
+    let (damaged_staging, old_pin) = (staging::damaged(context), staging::old_pin(context));
+    ReportReply { setup, segments, damaged_staging, old_pin, ..ReportReply::default() }
 }
 
 fn stuck_segments(context: &BrokerContext) -> Vec<Segment> {

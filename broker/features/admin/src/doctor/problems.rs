@@ -124,6 +124,6 @@ fn of_subscriptions(mut stuck: Vec<StuckSubscription>) -> Vec<Problem> {
     all
 }
 
-fn problem(name: &str, summary: String, fix: &str) -> Problem {
+pub(super) fn problem(name: &str, summary: String, fix: &str) -> Problem {
     Problem { name: name.to_owned(), summary, fix: fix.to_owned() }
 }
