@@ -1,6 +1,9 @@
 //! Lists topics, segments and subscriptions for commands that name none.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{StreamExt, stream};
 use geminga_client::{
@@ -8,7 +11,7 @@ use geminga_client::{
     permissions::{Action, Role, Scope},
     topic_name,
 };
-use geminga_proto::admin::v1::{Subscription, Topic};
+use geminga_proto::admin::v1::{CursorState, SegmentState, Subscription, Topic};
 
 use super::{Failure, Format, output};
 
@@ -46,6 +49,21 @@ pub(super) fn note_searched(format: Format, searched: &[NamespaceName], other: &
         let names: Vec<String> = searched.iter().map(ToString::to_string).collect();
         output::note(&format!("none in {}; to look elsewhere, use {other}", names.join(", ")));
     }
+}
+
+/// Says below a table of subscriptions that it has only those of these namespaces, if any.
+pub(super) fn note_other_queues(format: Format, searched: &[NamespaceName], is_empty: bool) {
+    const OTHER: &str = "--namespace TENANT/NAMESPACE";
+    if format != Format::Table || searched.is_empty() {
+        return;
+    }
+    if is_empty {
+        note_searched(format, searched, OTHER);
+    } else {
+        let names: Vec<String> = searched.iter().map(ToString::to_string).collect();
+        output::note(&format!("listed only {}; to look elsewhere, use {OTHER}", names.join(", ")));
+    }
+    output::note("for RabbitMQ's queues: geminga amqp ls queues --vhost NAME");
 }
 
 /// The namespaces that the caller's grants on tenants and namespaces allow to list.
@@ -89,15 +107,53 @@ pub(super) async fn subscriptions(
     Ok((found, searched))
 }
 
-/// The backlog of each subscription, in messages; `None` where the server does not tell it in time.
-pub(super) async fn backlogs(admin: &Admin, subscriptions: &[Subscription]) -> Vec<Option<u64>> {
+/// The backlog of each subscription, and the sum of its [`without_offset`]; `None` where the server does not tell it in time.
+pub(super) async fn backlogs(
+    admin: &Admin,
+    subscriptions: &[Subscription],
+) -> Vec<Option<(u64, u64)>> {
     let backlog = async |listed: &Subscription| {
         let topic = topic_name(&listed.topic).ok()?;
         let name = SubscriptionName::parse(&listed.name).ok()?;
         let described = tokio::time::timeout(DESCRIBE_TIMEOUT, admin.subscription(&topic, &name));
-        Some(backlog_of(&described.await.ok()?.ok()?))
+        let described = described.await.ok()?.ok()?;
+        let stored: u64 = without_offset(admin, &described).await.values().sum();
+        Some((backlog_of(&described), stored))
     };
     stream::iter(subscriptions).map(backlog).buffered(DESCRIBED_AT_ONCE).collect().await
+}
+
+/// The messages stored in each segment where a Kafka group has no committed offset. Its backlog leaves them out, since only its
+/// members know whether they begin at the start or at the end. Empty if the server does not describe the topic in time.
+pub(super) async fn without_offset(admin: &Admin, described: &Subscription) -> BTreeMap<u32, u64> {
+    if described.kafka_group.is_none() {
+        return BTreeMap::new();
+    }
+    let ask = Box::pin(async {
+        let topic = topic_name(&described.topic).ok()?;
+        let segments = admin.topic(&topic).await.ok()?.segments;
+        if beyond_backlog(&described.cursors, &segments).is_empty() {
+            return None;
+        }
+        // Only a cursor that is newer than the ends tells: an older one lacks the messages that came in between.
+        let name = SubscriptionName::parse(&described.name).ok()?;
+        let newer = admin.subscription(&topic, &name).await.ok()?;
+        Some(beyond_backlog(&newer.cursors, &segments))
+    });
+    tokio::time::timeout(DESCRIBE_TIMEOUT, ask).await.ok().flatten().unwrap_or_default()
+}
+
+/// The messages ahead of each cursor that has no backlog, by segment.
+fn beyond_backlog(cursors: &[CursorState], segments: &[SegmentState]) -> BTreeMap<u32, u64> {
+    let states: BTreeMap<u32, &SegmentState> = segments.iter().map(|it| (it.segment, it)).collect();
+    let ahead = |cursor: &CursorState| {
+        let state = states.get(&cursor.segment)?;
+        let first = cursor.mark_delete_next.max(state.first_offset);
+        let stored = state.next_offset.saturating_sub(first);
+        let stored = stored.saturating_sub(state.retained_skipped_offsets);
+        (cursor.backlog_messages == 0 && stored > 0).then_some((cursor.segment, stored))
+    };
+    cursors.iter().filter_map(ahead).collect()
 }
 
 /// The backlog of a described subscription, in messages.

@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    harness::{Standalone, TIMEOUT, geminga, text},
-    many_partitions::{PARTITIONS, batch, begin_fetch, commit, produce, receive},
+    harness::{Standalone, TIMEOUT, document, geminga, text, words},
+    many_partitions::{PARTITIONS, batch, begin_fetch, commit, commit_first, produce, receive},
     work::{ALLOCATIONS, POLLS, metric},
 };
 
@@ -125,6 +125,30 @@ fn allocations_of(server: &Standalone, work: impl FnOnce()) -> f64 {
     let [first, before] = [(); 2].map(|()| metric(&server.metrics(), ALLOCATIONS));
     work();
     metric(&server.metrics(), ALLOCATIONS) - before - (before - first)
+}
+
+#[test]
+fn a_group_s_lag_is_shown_with_the_partitions_that_have_no_committed_offset() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let server = start(data.path(), "127.0.0.1:0");
+    server.ok(&words("topic create t --partitions 4"));
+    let mut stream = connect(&server);
+    (0..3).for_each(|sequence| produce(&mut stream, &[0, 1, 2], sequence));
+    let began = tokio::time::Instant::now();
+    while !commit_first(&mut stream, 1, 1) {
+        assert!(began.elapsed() < TIMEOUT, "no commit is stored");
+    }
+    let page = server.ok(&words("group describe t g"));
+    assert!(page.contains("2 messages, and 6 with no committed offset"), "{page}");
+    assert_eq!(page.matches("no committed offset (3 stored)").count(), 2, "{page}");
+    let table = server.ok(&words("group ls"));
+    assert!(table.contains("2, and 6 with no committed offset"), "{table}");
+    let listed = document(&server.ok(&words("group ls -o json")));
+    assert_eq!(listed[0]["backlog_messages"], 2);
+    assert_eq!(listed[0]["messages_without_offset"], 6);
+
+    assert!(commit_first(&mut stream, 3, 3));
+    assert!(!server.ok(&words("group describe t g")).contains("no committed offset"));
 }
 
 #[test]

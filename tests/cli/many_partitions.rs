@@ -51,14 +51,19 @@ pub(crate) fn produce(stream: &mut TcpStream, indexes: &[i32], sequence: i32) {
 
 /// Commits this offset of the group `g` for each partition of the topic `t`, with metadata as franz-go does. Returns whether all are stored.
 pub(crate) fn commit(stream: &mut TcpStream, offset: i32) -> bool {
+    commit_first(stream, PARTITIONS, offset)
+}
+
+/// As [`commit`], for only this number of partitions.
+pub(crate) fn commit_first(stream: &mut TcpStream, partitions: i32, offset: i32) -> bool {
     // OffsetCommit, version 2, correlation id 7, no client id, the group, no generation, no member.
     let mut request: Vec<u8> = vec![0, 8, 0, 2, 0, 0, 0, 7, 0xff, 0xff, 0, 1, b'g'];
     request.put_i32(-1);
     request.put_i16(0);
     request.put_i64(-1);
     request.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
-    request.put_i32(PARTITIONS);
-    for index in 0..PARTITIONS {
+    request.put_i32(partitions);
+    for index in 0..partitions {
         request.put_i32(index);
         request.put_i64(offset.into());
         request.put_slice(b"\0\x06member");

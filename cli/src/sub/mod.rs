@@ -6,6 +6,8 @@ mod explain;
 mod queue;
 mod unblock;
 
+use std::collections::BTreeMap;
+
 use clap::{Subcommand, ValueEnum};
 use geminga_client::{
     Position, QueueSettings, RetryPolicy, SubscriptionName, SubscriptionSettings, SubscriptionType,
@@ -33,7 +35,7 @@ pub enum SubCommand {
         /// The start position.
         #[arg(long, value_enum, default_value_t = args::From::Latest)]
         from: args::From,
-        /// The subscription type, which decides how consumers share messages.
+        /// The subscription type, which decides how consumers share messages. `geminga queue create` makes a shared one.
         #[arg(long = "type", value_enum, default_value_t = Kind::Exclusive)]
         kind: Kind,
         #[command(flatten)]
@@ -220,7 +222,7 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             let created = admin
                 .create_subscription_with(&topic, &name, from.into(), Some(settings), queue)
                 .await?;
-            describe(&created, false, global.output)?;
+            describe(&created, None, global.output)?;
         }
         SubCommand::Update { topic, name, kind, policy, queue } => {
             let (topic, name) = (topic_name(&topic)?, SubscriptionName::parse(&name)?);
@@ -236,7 +238,7 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             let queue = queue.over(before.queue.unwrap_or_default());
             let updated =
                 admin.update_subscription_fields(&topic, &name, settings, queue, fields).await?;
-            describe(&updated, false, global.output)?;
+            describe(&updated, None, global.output)?;
         }
         SubCommand::Ls { topic, namespace } => {
             let (found, searched) = match topic {
@@ -245,18 +247,23 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
             };
             let mut rows: Vec<Value> = found.iter().map(|sub| row(sub, false)).collect();
             for (row, backlog) in rows.iter_mut().zip(listing::backlogs(&admin, &found).await) {
-                row["backlog_messages"] = backlog.into();
+                row["backlog_messages"] = backlog.map(|(messages, _)| messages).into();
+                if let Some((messages, stored @ 1..)) = backlog {
+                    row[WITHOUT_OFFSET] = stored.into();
+                    if global.output == Format::Table {
+                        row["backlog_messages"] = with_stored(&messages.to_string(), stored).into();
+                    }
+                }
             }
             let columns = ["name", "topic", "type", "backlog_messages", "start", "created_at"];
             output::list(global.output, &columns, rows)?;
-            if found.is_empty() {
-                listing::note_searched(global.output, &searched, "--namespace TENANT/NAMESPACE");
-            }
+            listing::note_other_queues(global.output, &searched, found.is_empty());
         }
         SubCommand::Describe { topic, name } => {
             let name = SubscriptionName::parse(&name)?;
             let found = admin.subscription(&topic_name(&topic)?, &name).await?;
-            describe(&found, true, global.output)?;
+            let without_offset = listing::without_offset(&admin, &found).await;
+            describe(&found, Some(&without_offset), global.output)?;
         }
         SubCommand::Delete { topic, name } => {
             let topic = topic_name(&topic)?;
@@ -325,9 +332,29 @@ pub(crate) async fn run(command: SubCommand, global: &Global) -> Result<(), Fail
     Ok(())
 }
 
-/// A page for people, everything for programs; `full`: with the cursor on each segment.
-fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failure> {
-    let row = row(sub, full);
+/// The field that has the sum of [`listing::without_offset`], unless that is 0.
+const WITHOUT_OFFSET: &str = "messages_without_offset";
+
+/// A backlog for people, with the messages that it leaves out.
+fn with_stored(backlog: &str, stored: u64) -> String {
+    match stored {
+        0 => backlog.to_owned(),
+        _ => format!("{backlog}, and {stored} with no committed offset"),
+    }
+}
+
+/// A page for people, everything for programs. With [`listing::without_offset`], it has the cursor on each segment.
+fn describe(
+    sub: &Subscription,
+    without_offset: Option<&BTreeMap<u32, u64>>,
+    format: Format,
+) -> Result<(), Failure> {
+    let full = without_offset.is_some();
+    let mut row = row(sub, full);
+    let stored: u64 = without_offset.map_or(0, |segments| segments.values().sum());
+    if stored > 0 {
+        row[WITHOUT_OFFSET] = stored.into();
+    }
     if format != Format::Table {
         return output::document(format, &row);
     }
@@ -358,7 +385,7 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
         fields.push(("Kafka group", format!("{}, members: {}", group.state, group.member_count)));
     }
     if full {
-        fields.push(("backlog", output::messages(listing::backlog_of(sub))));
+        fields.push(("backlog", with_stored(&output::messages(listing::backlog_of(sub)), stored)));
         fields.push(("dead letters so far", row["dead_letters"].to_string()));
     }
     fields.extend(sub.queue.iter().flat_map(queue::fields));
@@ -371,8 +398,13 @@ fn describe(sub: &Subscription, full: bool, format: Format) -> Result<(), Failur
         ("created", word("created_at")),
     ]);
     output::fields(&fields)?;
-    if full {
-        let cursors = row["cursors"].as_array().cloned().unwrap_or_default();
+    if let Some(without_offset) = without_offset {
+        let mut cursors = row["cursors"].as_array().cloned().unwrap_or_default();
+        for (shown, cursor) in cursors.iter_mut().zip(&sub.cursors) {
+            if let Some(stored) = without_offset.get(&cursor.segment) {
+                shown["backlog_messages"] = format!("no committed offset ({stored} stored)").into();
+            }
+        }
         let columns =
             ["segment", "backlog_messages", "mark_delete_next", "holes", "consumers", "consumer"];
         output::line("\n")?;
