@@ -280,6 +280,11 @@ async fn open(builder: ConsumerBuilder, topic: &str, creates: bool) -> Result<Co
                 output::note(&format!("created topic {topic}; --no-create-topic fails instead"));
                 return Ok(consumer);
             }
+            Err(error) if error.reason() == Some(Reason::SubscriptionNotFound) => {
+                let mut failure = Failure::from(error).without_advice_to_create();
+                failure.next = "the same command with --from earliest, to create it".to_owned();
+                return Err(failure);
+            }
             opened => return Ok(opened?),
         }
     }

@@ -110,6 +110,9 @@ fn command_line() -> clap::Command {
 
 fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut command = command_line();
+    if tree::creates_queue(&arguments) {
+        command = tree::with_shared_default(command);
+    }
     let parsed = command.try_get_matches_from_mut(&arguments);
     let mut matches = parsed.map_err(|error| tips::with_tips(error, arguments))?;
     let is_deletion = tree::is_deletion(&matches);

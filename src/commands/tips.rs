@@ -8,6 +8,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use geminga_cli::output::shell_word;
+use geminga_client::topic_name;
 
 use super::{command_line, tree};
 
@@ -25,27 +26,46 @@ const GUESSES: &[(&[&str], &[&str])] = &[
 
 /// Adds the tips, if any, to the error that parsing these arguments gave.
 pub(super) fn with_tips(mut error: Error, arguments: Vec<OsString>) -> Error {
+    let creates_queue = tree::creates_queue(&arguments);
     // The error names neither its command nor the arguments that were accepted, so they are parsed again.
     if error.use_stderr()
         && let Ok(accepted) = command_line().ignore_errors(true).try_get_matches_from(arguments)
-        && let Some(tips) = tips(&error, &accepted)
+        && let Some(tips) = tips(&error, &accepted, creates_queue)
     {
         let tips = tips.into_iter().map(StyledStr::from).collect();
         error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
     error
 }
 
-fn tips(error: &Error, accepted: &ArgMatches) -> Option<Vec<String>> {
+fn tips(error: &Error, accepted: &ArgMatches, creates_queue: bool) -> Option<Vec<String>> {
     let (path, matches) = tree::called(accepted);
     let named = |kind: ContextKind| error.get(kind).map(ToString::to_string);
     let topic = || matches.try_get_one::<String>("topic").ok().flatten().map(String::as_str);
+    let is_flag = |flag: &str| named(ContextKind::InvalidArg).is_some_and(|given| given == flag);
     match (error.kind(), path.as_slice()) {
         (ErrorKind::InvalidSubcommand, []) => {
             let word = named(ContextKind::InvalidSubcommand)?;
             let (_, meant) = GUESSES.iter().find(|(words, _)| words.contains(&word.as_str()))?;
             Some(meant.iter().map(|command| format!("try: {command}")).collect())
+        }
+        (ErrorKind::InvalidSubcommand, ["sub"])
+            if named(ContextKind::InvalidSubcommand).is_some_and(|word| word == "lag") =>
+        {
+            let meant = ["geminga sub ls", "geminga sub describe TOPIC NAME"];
+            Some(meant.iter().map(|command| format!("try: {command}")).collect())
+        }
+        (ErrorKind::UnknownArgument, ["consume"]) if is_flag("--from-beginning") => {
+            Some(vec!["try: --from earliest".to_owned()])
+        }
+        (ErrorKind::UnknownArgument, ["topic", "create" | "update"]) if is_flag("--diskless") => {
+            let name = matches.try_get_one::<String>("name").ok().flatten();
+            let topic = topic_name(name.map_or("TOPIC", String::as_str)).ok()?;
+            Some(vec![format!(
+                "it is a policy. Once the topic exists: geminga policy set {topic} --diskless on"
+            )])
         }
         (ErrorKind::UnknownArgument, ["produce"]) => {
             let message = named(ContextKind::InvalidArg).filter(|word| !word.starts_with('-'))?;
@@ -57,7 +77,8 @@ fn tips(error: &Error, accepted: &ArgMatches) -> Option<Vec<String>> {
         (ErrorKind::MissingRequiredArgument, ["sub", ..])
             if named(ContextKind::InvalidArg).is_some_and(|names| names.contains("<NAME>")) =>
         {
-            let (command, given) = (path.join(" "), shell_word(topic()?));
+            let command = if creates_queue { "queue create".to_owned() } else { path.join(" ") };
+            let given = shell_word(topic()?);
             Some(vec![format!(
                 "the topic comes first. If {given} is the subscription: geminga {command} TOPIC {given}"
             )])

@@ -1,6 +1,6 @@
 //! Rules for the whole tree of commands: the usual words for a verb, and a help that is grouped by task. Pure.
 
-use std::fmt::Write;
+use std::{ffi::OsString, fmt::Write};
 
 use clap::{Arg, ArgMatches, Command};
 
@@ -40,6 +40,20 @@ pub(super) fn called(root: &ArgMatches) -> (Vec<&str>, &ArgMatches) {
 pub(super) fn is_deletion(root: &ArgMatches) -> bool {
     let (path, _) = called(root);
     path.last().is_some_and(|verb| DELETIONS.contains(verb))
+}
+
+/// Whether the line says `queue create`. clap does not tell which alias was typed.
+pub(super) fn creates_queue(arguments: &[OsString]) -> bool {
+    let words = Vec::from_iter(arguments.iter().filter_map(|word| word.to_str()));
+    let Some(verb) = words.iter().position(|word| *word == "create") else { return false };
+    let nouns = ["sub", "subscription", "group", "queue"];
+    words[..verb].iter().rfind(|word| nouns.contains(word)) == Some(&"queue")
+}
+
+/// Makes `sub create` default to a work queue.
+pub(super) fn with_shared_default(root: Command) -> Command {
+    let shared = |create: Command| create.mut_arg("kind", |kind| kind.default_value("shared"));
+    root.mut_subcommand("sub", |sub| sub.mut_subcommand("create", shared))
 }
 
 /// Adds the [`SYNONYMS`] at every level.
@@ -204,6 +218,20 @@ mod tests {
         assert_eq!(meaning("topic rm orders"), meaning("topic delete orders"));
         assert_eq!(meaning("context delete prod"), meaning("context rm prod"));
         assert_eq!(meaning("broker list"), meaning("broker ls"));
+    }
+
+    #[test]
+    fn only_queue_create_defaults_to_a_shared_subscription() {
+        for (line, kind) in [
+            ("queue create orders a", "shared"),
+            ("queue create orders a --type failover", "failover"),
+            ("group create orders a", "exclusive"),
+            ("sub create orders a", "exclusive"),
+        ] {
+            let meant = meaning(&format!("sub create orders a --type {kind} -o json"));
+            assert_eq!(meaning(&format!("-o json {line}")), meant, "{line}");
+        }
+        assert!(meaning("sub create queue create").contains("Exclusive"));
     }
 
     #[test]

@@ -113,7 +113,7 @@ fn a_message_as_an_argument_and_a_subscription_without_its_topic_get_the_command
     for (line, tip) in [
         ("produce orders hello", "input, one per line: echo hello | geminga produce orders\n"),
         ("produce -k a orders {}", "echo '{}' | geminga produce orders\n"),
-        ("queue create emails", "geminga sub create TOPIC emails\n"),
+        ("queue create emails", "geminga queue create TOPIC emails\n"),
         ("group describe billing", "the topic comes first"),
         ("sub dlq list billing", "geminga sub dlq ls TOPIC billing\n"),
     ] {
@@ -127,9 +127,25 @@ fn a_message_as_an_argument_and_a_subscription_without_its_topic_get_the_command
 }
 
 #[test]
+fn a_guessed_flag_or_verb_names_the_one_that_exists() {
+    let policy = "geminga policy set public/default/orders --diskless on\n";
+    for (line, tip) in [
+        ("topic create orders --diskless", policy),
+        ("topic update orders --diskless on", policy),
+        ("consume orders --from-beginning", "try: --from earliest\n"),
+        ("group lag", "try: geminga sub ls\n"),
+    ] {
+        let error = usage_error(line);
+        assert!(error.contains(tip) && !error.contains("-- --"), "{line}: {error}");
+    }
+}
+
+#[test]
 fn consume_takes_a_group_for_a_subscription() {
     let (_data, server) = server_with_orders();
     server.ok_with(&["produce", "orders"], "one\n");
+    let error = said(&server, "consume orders --group billing", NOT_FOUND);
+    assert!(error.contains("with --from earliest") && !error.contains("TOPIC"), "{error}");
     assert_eq!(server.ok(&words("consume orders --group billing --from earliest -n 1")), "one\n");
     said(&server, "sub describe orders billing", 0);
 }
@@ -148,5 +164,8 @@ fn an_empty_table_says_where_it_looked() {
         assert_eq!(said(&server, &format!("{line} -o json"), 0), "", "{line}");
     }
     said(&server, "queue create orders billing", 0);
-    assert_eq!(said(&server, "queue ls", 0), "");
+    let notes = said(&server, "queue ls", 0);
+    assert!(notes.contains("listed only public/default; "), "{notes}");
+    assert!(notes.contains("RabbitMQ's queues: geminga amqp ls "), "{notes}");
+    assert_eq!(said(&server, "queue ls orders", 0), "");
 }
