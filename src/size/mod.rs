@@ -189,6 +189,7 @@ fn rows(plan: &Plan, cost: &Comparison) -> Vec<(&'static str, String)> {
         ("traffic between zones", rate(plan.cross_zone_bytes_per_second)),
         ("monthly cost", bill(&cost.ordinary)),
         ("monthly cost, diskless", bill(&cost.diskless)),
+        ("currency", "US dollars, or that of your --price flags".to_owned()),
     ]
 }
 
