@@ -2,65 +2,86 @@
 
     GEMINGA_EXECUTABLE=target/debug/geminga python3 tests/manual/examples.py [PAGE...]
 
-It takes the pages that have the comment in MARK, and runs their `sh` blocks in order, in one shell. A `text` block
-right after one is what that block prints: its lines must appear in this order, spaces do not count, and `…` stands for
-any text. A `console` block is not run, so it suits commands that need a cluster.
+It runs a page's blocks in order, in one shell, except those that tested.py gives to another test. A `text` block
+right after an `sh` block is what that prints: its lines must appear in this order, spaces do not count, and `…`
+stands for any text. preparations.py has the pages that need more than a standalone, and the blocks that are no scripts.
 """
 
 import fcntl
 import os
 import re
+import shlex
 import socket
 import struct
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
+import time
+from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-MARK = "<!-- CI runs the examples of this page. -->"
-# A page with this comment begins without a server.
-OWN_SERVER = "<!-- This page starts its own server. -->"
+from blocks import ROOT, Block, blocks_of, pages
+from preparations import BEFORE, BEGINNINGS, OWN_SERVER, USES
+from tested import RUNNER, faults, test_of
+
 PAGE_SECONDS_MAX = 300
-EXAMPLE = re.compile(r"^```sh\n(.*?)^```\n(?:\n*```text\n(.*?)^```\n)?", re.M | re.S)
 SEPARATOR = "-- end of an example --"
 ISOLATED = ("unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child")
-SERVER = """geminga standalone >server.log 2>&1 &
-until curl --silent --fail --output /dev/null http://127.0.0.1:8651/readyz; do kill -0 $! && sleep 0.1 || exit; done
-"""
+# The variables of shell.sh. Each has the command that prints its value, and the words of the scripts that need it.
+TOOLS = {
+    "TOOL_etcd": ("scripts/etcd", "use etcd|start_etcd|start_kubernetes"),
+    "TOOL_apiserver": ("scripts/kube-apiserver", "start_kubernetes"),
+    "TOOL_helm": ("scripts/helm", "start_kubernetes"),
+    # kubectl has only a packaged version.
+    "TOOL_kubectl": ("GEMINGA_KUBERNETES= scripts/kubernetes/program kubectl", "start_kubernetes"),
+    "TOOL_promtool": ("scripts/monitoring promtool", "use promtool|check_query"),
+    "KCAT": ("scripts/kafka/install kcat", "KCAT"),
+    "KAFKA_JARS": ("echo $(scripts/kafka/install java)/lib", "log_in_to_kafka"),
+    "ECOSYSTEM_CRDS": ("scripts/ecosystem-crds", "ECOSYSTEM_CRDS"),
+}
 
 
-@dataclass(frozen=True)
-class Example:
-    commands: str
-    expected: str
+@cache
+def tool(command: str) -> str:
+    return subprocess.check_output(command, shell=True, cwd=ROOT, text=True).strip()
 
-    def missing_line(self, output: str) -> str | None:
-        """The first expected line that the output lacks."""
-        rest = iter("".join(line.split()) for line in output.splitlines())
-        for line in filter(str.strip, self.expected.splitlines()):
-            pattern = ".*".join(map(re.escape, "".join(line.split()).split("…")))
-            if not any(re.fullmatch(pattern, printed) for printed in rest):
-                return line
-        return None
+
+def missing_line(expected: str, output: str) -> str | None:
+    """The first expected line that the output lacks."""
+    rest = iter("".join(line.split()) for line in output.splitlines())
+    for line in filter(str.strip, expected.splitlines()):
+        pattern = ".*".join(map(re.escape, "".join(line.split()).split("…")))
+        if not any(re.fullmatch(pattern, printed) for printed in rest):
+            return line
+    return None
 
 
 def run(script: str, executable: Path) -> tuple[bool, str]:
     """Whether the script succeeds, and its output. All of its processes end with it."""
+    tools = {name: tool(command) for name, (command, words) in TOOLS.items() if re.search(words, script)}
     with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile("w+", errors="replace") as output:
         programs = Path(directory, ".bin")
         programs.mkdir()
         (programs / "geminga").symlink_to(executable)
+        for name in ("charts", "Containerfile"):
+            Path(directory, name).symlink_to(ROOT / name)
         try:
             status = subprocess.run(
-                [*ISOLATED, sys.executable, Path(__file__).resolve(), "--shell", script],
+                [
+                    *ISOLATED,
+                    sys.executable,
+                    "-B",
+                    Path(__file__).resolve(),
+                    "--shell",
+                    f'. "$ROOT/tests/manual/shell.sh"\n{script}',
+                ],
                 cwd=directory,
-                env={"PATH": f"{programs}:{os.environ['PATH']}", "HOME": directory},
+                env={"PATH": f"{programs}:{os.environ['PATH']}", "HOME": directory, "ROOT": str(ROOT), **tools},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 timeout=PAGE_SECONDS_MAX,
+                check=False,
             ).returncode
         except subprocess.TimeoutExpired:
             status = None
@@ -76,30 +97,44 @@ def become_shell(script: str) -> None:
     os.execvp("bash", ["bash", "-euo", "pipefail", "-c", script])
 
 
-def failure_of(page: str, executable: Path) -> str | None:
-    examples = [Example(*blocks) for blocks in EXAMPLE.findall(page)]
-    if MARK not in page or not any(example.expected for example in examples):
-        return f"it needs {MARK} and an example with its output"
-    script = "".join(f"{example.commands}echo; echo '{SEPARATOR}'\n" for example in examples)
-    has_succeeded, output = run(script if OWN_SERVER in page else SERVER + script, executable)
+def commands_of(block: Block) -> str:
+    commands = [command for selector, command in BEFORE.items() if selector.matches(block)]
+    if block.language == "sh":
+        commands.append(block.code)
+    else:
+        commands.append(f"printf %s {shlex.quote(block.code)} >block")
+        commands += [command for selector, command in USES.items() if selector.matches(block)]
+    return "\n".join([*commands, f"echo; echo '{SEPARATOR}'"])
+
+
+def failure_of(page: str, examples: list[Block], executable: Path) -> str | None:
+    beginning = BEGINNINGS.get(page, "" if OWN_SERVER in (ROOT / page).read_text() else "start_standalone")
+    has_succeeded, output = run("\n".join([beginning, *map(commands_of, examples)]), executable)
     outputs = output.split(SEPARATOR)
     for number, (example, printed) in enumerate(zip(examples, outputs, strict=False), 1):
         if number == len(outputs):
-            return f"this example failed:\n{example.commands}It printed:\n{printed}"
-        if (line := example.missing_line(printed)) is not None:
-            return f"this example did not print {line!r}:\n{example.commands}It printed:\n{printed}"
+            return f"{example} failed:\n{example.code}It printed:\n{printed}"
+        if (line := missing_line(example.output, printed)) is not None:
+            return f"{example} did not print {line!r}:\n{example.code}It printed:\n{printed}"
     return None if has_succeeded else output
 
 
 def main(names: list[str]) -> None:
     executable = Path(os.environ["GEMINGA_EXECUTABLE"]).resolve()
-    marked = (page for page in sorted(ROOT.glob("docs/**/*.md")) if MARK in page.read_text())
-    pages = [Path(name) for name in names] or list(marked)
-    has_failed = not pages
-    for page in pages:
-        failure = failure_of(page.read_text(), executable)
-        print(f"{os.path.relpath(page)}: " + (f"FAILED: {failure}" if failure else "ok"), flush=True)
-        has_failed |= failure is not None
+    untested = list(faults([block for page in pages() for block in blocks_of(page)]))
+    for fault in untested:
+        print(f"FAILED: {fault}")
+    has_failed = bool(untested)
+    for page in [str(Path(name).resolve().relative_to(ROOT)) for name in names] or pages():
+        examples = [block for block in blocks_of(page) if test_of(block) == RUNNER]
+        if examples or names:
+            start = time.monotonic()
+            failure = failure_of(page, examples, executable) if examples else "it has no example for this test"
+            print(
+                f"{page}: " + (f"FAILED: {failure}" if failure else f"ok in {time.monotonic() - start:.0f} s"),
+                flush=True,
+            )
+            has_failed |= failure is not None
     sys.exit(has_failed)
 
 

@@ -16,7 +16,7 @@ WAIT_MS = 60_000
 def prepare(server: Secured) -> None:
     """Runs the page's script."""
     page = (HERE / "../../docs/clients/pulsar-migration.md").read_text()
-    lines = re.findall(r"^\$admin (.*)$", page.partition("### Dead-letter topics")[0], re.MULTILINE)
+    lines = re.findall(r"^\$admin (.*)$", page, re.MULTILINE)
     plugin, secret = "org.apache.pulsar.client.impl.auth.AuthenticationToken", f"token:{token(server.key, SUPERUSER)}"
     flags = f"--admin-url {server.url} --auth-plugin {plugin} --auth-params {secret}"
     run([*jdk.jvm("java"), HERE / "AdminScript.java", *(f"{flags} {line}" for line in lines)], limit=240).lines()

@@ -1,0 +1,65 @@
+"""Shell commands for what a page asks of its reader in prose. They may call the functions of shell.sh."""
+
+from blocks import Selector, blocks_of
+
+
+def example(page: str, language: str, start: str) -> str:
+    return next(block.code for block in blocks_of(page) if Selector(page, language, start).matches(block))
+
+
+QUICK_START = example("docs/operate/kubernetes.md", "sh", "helm install")
+OPERATOR, DEVELOPMENT = QUICK_START.splitlines()[:2]
+PRODUCTION = (
+    "helm install demo charts/geminga-cluster -n messaging --set preset=production,backup.url=s3://backups/demo"
+)
+
+# A page begins with an empty standalone, unless it is listed here or has the comment OWN_SERVER.
+OWN_SERVER = "<!-- This page starts its own server. -->"
+BEGINNINGS = {
+    "README.md": "imitate_docker",
+    "docs/containers.md": "imitate_docker",
+    "docs/operate/backup.md": "use etcd\nexport GEMINGA_BACKUP_URL=file://$PWD/backups\n"
+    + example("docs/operate/cluster.md", "sh", "etcd"),
+    "docs/operate/kubernetes.md": "start_kubernetes",
+    "docs/operate/kubernetes-access.md": f"start_kubernetes\n{OPERATOR}",
+    "docs/operate/kubernetes-applications.md": f"start_standalone\nstart_kubernetes\n{QUICK_START}"
+    'kubectl create namespace shop\nkubectl create -f "$ECOSYSTEM_CRDS"\n'
+    "kubectl wait --for condition=established crd --all",
+    "docs/operate/kubernetes-etcd.md": f"start_kubernetes\n{OPERATOR}\n{PRODUCTION}\ncreate_pods demo-etcd-ha",
+    "docs/operate/kubernetes-production.md": "start_kubernetes\nAWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
+    "docs/operate/upgrade.md": f"start_standalone\nstart_kubernetes\n{QUICK_START}",
+}
+
+# Commands that run before a block.
+BEFORE = {
+    Selector(
+        "docs/clients/kafka.md", "sh", "echo 'customer-7"
+    ): 'kcat() { LD_LIBRARY_PATH=$KCAT/lib "$KCAT/kcat" "$@"; }',
+    Selector("docs/clients/schemas.md", "sh", "json='content-type: application/json'\ncurl -X PUT"): "replace_registry",
+    Selector("docs/clients/transactional-messages.md", "sh", "geminga topic half"): 'geminga() { parse "$@"; }',
+    Selector("docs/operate/kubernetes.md", "sh", "geminga kube"): "helm get manifest demo -n messaging >cluster.yaml",
+    Selector(
+        "docs/operate/kubernetes-access.md", "sh", "helm upgrade"
+    ): f"helm uninstall demo -n messaging\n{DEVELOPMENT}",
+    Selector("docs/operate/kubernetes-etcd.md", "sh", "kubectl -n messaging scale"): "create_pods demo-etcd-ha",
+    Selector("docs/operate/standby.md", "sh", "geminga mirror delete"): "geminga mirror switch dr --server $east",
+    Selector("docs/operate/tls.md", "sh", "etcdctl"): "start_etcd\netcdctl role add broker\netcdctl role add bookie",
+}
+
+# The command that uses a block which is no script. The block is in the file `block`.
+USES = {
+    Selector("docs/**", "toml"): "geminga config show --config block",
+    Selector(
+        "docs/operate/kubernetes*", "yaml", "apiVersion:"
+    ): "kubectl apply --dry-run=server --validate=strict -f block",
+    Selector(
+        "docs/operate/kubernetes-access.md", "yaml", "secure:"
+    ): "helm upgrade demo charts/geminga-cluster -n messaging --reset-then-reuse-values -f block",
+    Selector("docs/operate/kubernetes-applications.md", "yaml", "ignoreDifferences:"): "explain_pointers block",
+    Selector("docs/operate/kubernetes-production.md", "yaml", "preset:"): "cp block production.yaml",
+    Selector("docs/operate/monitoring.md", "yaml", "rule_files:"): "use promtool\n"
+    "cp charts/geminga-cluster/monitoring/alerts.yaml .\npromtool check config block",
+    Selector("docs/**", "promql"): "check_query block",
+    Selector("docs/clients/kafka.md", "properties", "security.protocol"): "log_in_to_kafka block",
+    Selector("docs/clients/schemas.md", "properties", "schema.registry.url"): "log_in_to_registry block",
+}
