@@ -32,11 +32,8 @@ A broker has one listener for each protocol that is on. `PROTOCOL.listen` is the
 the address that is advertised to clients. For Kafka and Pulsar, `PROTOCOL.addressing` says whether clients reach each broker or
 one address for all. In a GemingaCluster and in the Helm chart the same listener is `listeners.PROTOCOL`.
 
-These settings have a second name, which is the only one that versions before 0.3.0 know. Giving both names with different values is
-an error.
+These aliases have flags and variables like any setting. Giving both names with different values is an error.
 
-| Setting | Second name | Flag | Environment variable | Role |
-|---|---|---|---|---|
 "#;
 
 const ROLES: [(Reader, &str); 4] = [
@@ -56,7 +53,7 @@ fn markdown() -> String {
     for setting in SETTINGS {
         for (role, name) in roles(setting) {
             let Some(alias) = setting.alias(*role) else { continue };
-            page += &format!("| `{}` | {} | {name} |\n", setting.key, names(&alias));
+            page += &format!("- `{}` is `{}` for a {name}.\n", alias.key, setting.key);
         }
     }
     let section = |setting: &Setting| setting.key.split('.').next().unwrap_or_default();
