@@ -12,6 +12,7 @@ from pathlib import Path
 
 import yaml
 
+import alerts_page
 import shipped
 from shipped import Json
 
@@ -36,13 +37,8 @@ def check_rules(rules: list[Json], of_operator: list[Json]) -> Iterator[str]:
         yield from unrestricted(shipped.name_of(rule), rule["expr"], OPERATOR_JOB)
     alerts = {rule["alert"]: rule for rule in rules + of_operator if "alert" in rule}
 
-    docs = (shipped.ROOT / "docs/operate/alerts.md").read_text()
-    rows = re.findall(r'^\| <a id="(\w+)"></a>`(\w+)` \| (\w+) \| [^|]+ \| [^|]+ \|$', docs, re.MULTILINE)
-    wanted = {(name.lower(), name, rule["labels"]["severity"]) for name, rule in alerts.items()}
-    for anchor, name, severity in sorted(wanted - set(rows)):
-        yield f'docs/operate/alerts.md lacks: | <a id="{anchor}"></a>`{name}` | {severity} | fires when | what to do |'
-    for _, name, severity in sorted(set(rows) - wanted):
-        yield f"docs/operate/alerts.md has {name} as {severity}, and the rules have not"
+    if alerts_page.PAGE.read_text() != alerts_page.render():
+        yield f"docs/operate/alerts.md is stale: edit the comments of the rules, and run `{alerts_page.COMMAND}`"
 
     tests = shipped.read_yaml(shipped.RULE_TESTS)["tests"] + shipped.read_yaml(shipped.OPERATOR_RULE_TESTS)["tests"]
     fired = {case["alertname"] for test in tests for case in test.get("alert_rule_test", []) if case["exp_alerts"]}
