@@ -66,15 +66,10 @@ const SEARCHED: &[(&str, &str)] = &[
     ("partition", "concepts.md"),
 ];
 
-/// The parts of the manual that may link to its internals: the internals themselves, the index, the
-/// pages for authors of client libraries, and the measurements, which cite their profiles.
-const MAY_LINK_TO_INTERNALS: &[&str] = &[
-    "docs/internals",
-    "docs/README.md",
-    "docs/clients/grpc.md",
-    "docs/clients/workers.md",
-    "docs/reference/performance.md",
-];
+/// The parts of the manual that may link to its internals: the internals themselves, the index, and the
+/// pages for authors of client libraries.
+const MAY_LINK_TO_INTERNALS: &[&str] =
+    &["docs/internals", "docs/README.md", "docs/clients/grpc.md", "docs/clients/workers.md"];
 
 /// Stored samples, generated stubs, other people's definitions, and this file.
 const SKIPPED: &[&str] = &[
