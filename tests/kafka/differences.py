@@ -1,4 +1,4 @@
-"""The differences from Apache Kafka that the differential test accepts. Each name is that of a row in docs/clients/kafka-migration.md."""
+"""The differences from Apache Kafka that the differential test accepts. Each name is that of a row in docs/clients/kafka.md."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -74,7 +74,5 @@ def test_a_random_sequence_gets_kafkas_answers(comparison: Comparison, seed: int
 
 @pytest.mark.parametrize("difference", ACCEPTED)
 def test_an_accepted_difference_is_in_the_manual(difference: str) -> None:
-    section = (
-        (HERE / "../../docs/clients/kafka-migration.md").read_text().partition("\n## Differences from Kafka\n")[2].partition("\n## ")[0]
-    )
+    section = (HERE / "../../docs/clients/kafka.md").read_text().partition("\n## Differences from Kafka\n")[2].partition("\n## ")[0]
     assert difference in [row.split("|")[1].strip() for row in section.splitlines() if row.startswith("|")]

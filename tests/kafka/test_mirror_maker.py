@@ -34,7 +34,9 @@ class Page:
         text = text.replace("kafka.example:9092", apache.kafka).replace("geminga.example:9092", cluster.kafka)
         blocks: list[tuple[str, str]] = re.findall(r"^```(\w+)\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
         assert not any(":9092" in block for _, block in blocks), "an address is not this test's"
-        [self.properties] = [block for language, block in blocks if language == "properties"]
+        properties = (HERE / "../../examples/kafka/mm2.properties").read_text()
+        self.properties = properties.replace("kafka.example:9092", apache.kafka).replace("geminga.example:9092", cluster.kafka)
+        assert ":9092" not in self.properties, "an address is not this test's"
         self.commands = [shlex.split(line) for language, block in blocks if language == "sh" for line in block.splitlines()]
 
     def next_command(self, program: str) -> list[str]:

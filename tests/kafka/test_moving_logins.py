@@ -73,7 +73,8 @@ def test_an_application_moves_by_changing_only_its_address(old: Apache, new: Wit
     new.set_user("copier", "word")
     new.geminga("grant", "add", "user:copier", "manage", "public/default")
     new.geminga("grant", "add", "user:copier", "consume", "public/default/group/*")
-    settings = block(PAGE.replace("kafka.example:9092", old.kafka).replace("geminga.example:9092", new.kafka), "properties")
+    settings = (HERE / "../../examples/kafka/mm2.properties").read_text()
+    settings = settings.replace("kafka.example:9092", old.kafka).replace("geminga.example:9092", new.kafka)
     for side, login in (("kafka", ROOT), ("geminga", java.scram_login("copier", "word"))):
         settings += "".join(f"{side}.{name} = {value}\n" for name, value in login.items())
     (tmp_path / "mm2.properties").write_text(settings)

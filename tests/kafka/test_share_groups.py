@@ -1,4 +1,4 @@
-"""Java's share consumer and its tools. The first test follows docs/clients/kafka-share-groups.md."""
+"""Java's share consumer and its tools. The first test follows examples/kafka/README.md."""
 
 import re
 import shlex
@@ -15,7 +15,8 @@ from machine import HERE, Running, running
 from records import Client, Row
 from standalone import Standalone, geminga
 
-MANUAL = (HERE / "../../docs/clients/kafka-share-groups.md").read_text()
+EXAMPLE = HERE / "../../examples/kafka"
+MANUAL = (EXAMPLE / "README.md").read_text()
 
 
 def blocks(language: str) -> list[str]:
@@ -28,7 +29,7 @@ def worker(kafka: Tools, directory: Path) -> AbstractContextManager[Running]:
         script, _, _, *words = shlex.split(line)
         kafka(script.removeprefix("kafka-").removesuffix(".sh"), *words)
     source = directory / "Worker.java"
-    source.write_text(blocks("java")[0])
+    source.write_text((EXAMPLE / "Worker.java").read_text())
     return running([*java.jvm("java"), source, kafka.kafka], directory / "worker")
 
 
