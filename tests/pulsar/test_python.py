@@ -137,8 +137,7 @@ def test_a_subscription_that_is_older_than_the_compaction_sees_no_deleted_key(
 def test_the_manuals_copier_keeps_schemas_keys_order_and_large_messages(
     server: Standalone, client: pulsar.Client, topic: str, tmp_path: Path
 ) -> None:
-    page = (Path(__file__).parents[2] / "docs/clients/pulsar-migration.md").read_text()
-    program = page.split("## Copying a topic's history")[1].split("```python\n")[1].split("```")[0]
+    program = (Path(__file__).parents[2] / "examples/pulsar/copy_history.py").read_text()
     fields = [{"name": "text", "type": "string"}, {"name": "count", "type": "long", "default": 0}]
     old, new = (AvroSchema(None, {"type": "record", "name": "Note", "fields": fields[:count]}) for count in (1, 2))
     large = "x" * (6 << 20)
@@ -183,10 +182,10 @@ def test_a_stalled_consumer_of_a_non_persistent_topic_loses_the_oldest(server: S
 
 def test_the_manuals_first_program_runs_and_its_router_places_a_key_as_the_topic_does(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs/clients/pulsar.md").read_text()
-    assert page.count("pulsar://localhost:6650") == 2
+    programs = page.split("```python\n")[1].split("```")[0], (Path(__file__).parents[2] / "examples/pulsar/router.py").read_text()
+    assert [program.count("pulsar://localhost:6650") for program in programs] == [1, 1]
     with standalone(tmp_path) as empty:
-        blocks = page.replace("localhost:6650", str(empty.pulsar)).split("```python\n")[1:]
-        first, router = (block.split("```")[0] for block in blocks)
+        first, router = (program.replace("localhost:6650", str(empty.pulsar)) for program in programs)
         assert "b'from Pulsar'" in run([sys.executable, "-c", first]).lines()
 
         geminga("--server", empty.url, "topic", "create", "routed", "--partitions", 3, "--partitioner", "pulsar")
