@@ -24,7 +24,6 @@ SDK_TESTS = {
 
 # The tests that read a block from its page. The first match counts.
 ELSEWHERE = {
-    Selector("docs/clients/transactional-messages.md", "python", " "): "sdks/python/tests/test_half.py",
     **{Selector(f"docs/{page}.md", language): test for page in SHARED_PAGES for language, test in SDK_TESTS.items()},
     Selector("README.md", "python"): SDK_TESTS["python"],
     Selector("docs/clients/python.md", "python"): SDK_TESTS["python"],
@@ -40,14 +39,8 @@ ELSEWHERE = {
     Selector("docs/clients/rabbitmq-migration.md", "console", "rabbitmq-plugins"): "tests/amqp/test_migration.py",
     Selector("docs/clients/kafka-migration.md", "sh", "kafka-configs.sh"): "tests/kafka/test_moving_logins.py",
     Selector("docs/clients/kafka-migration.md", "sh"): "tests/kafka/test_mirror_maker.py",
-    Selector("docs/clients/kafka-migration.md", "properties"): "tests/kafka/test_mirror_maker.py",
-    Selector("docs/clients/kafka-share-groups.md", "sh"): "tests/kafka/test_share_groups.py",
-    Selector("docs/clients/kafka-share-groups.md", "java"): "tests/kafka/test_share_groups.py",
     Selector("docs/clients/pulsar.md", "python"): "tests/pulsar/test_python.py",
-    Selector("docs/clients/pulsar-migration.md", "python", "import sys"): "tests/pulsar/test_python.py",
     Selector("docs/clients/pulsar-migration.md", "sh"): "tests/pulsar/test_migration.py",
-    Selector("docs/clients/rocketmq.md", "java", "import static"): "tests/rocketmq/spring_scenarios.py",
-    Selector("docs/clients/rocketmq.md", "java"): "tests/rocketmq/connecting.py",
     Selector("docs/clients/rocketmq.md", "python"): "tests/rocketmq/connecting.py",
     Selector("docs/operate/cluster.md", "sh"): "tests/cluster/readme.rs",
     Selector("docs/operate/mirrors.md", "sh", "geminga mirror"): "tests/kafka/test_mirror_move.py",

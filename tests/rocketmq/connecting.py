@@ -145,8 +145,10 @@ def lite_messages_and_pull_calls_are_refused(test: Test) -> None:
 @scenario("standalone", "reference", group=None, is_long=True)
 def the_example_of_the_manual_runs(test: Test) -> None:
     language = test.library.language
-    page = (HERE / "../../docs/clients/rocketmq.md").read_text().partition("## Remoting clients")[0]
-    [code] = re.findall(f"```{language}\n(.*?)```", page, re.DOTALL)
+    if language == "java":
+        code = (HERE / "../../examples/rocketmq/transactional/Example.java").read_text()
+    else:
+        [code] = re.findall(f"```{language}\n(.*?)```", (HERE / "../../docs/clients/rocketmq.md").read_text(), re.DOTALL)
     assert code.count('"localhost:8650"') == 1
     program = test.library.directory / {"java": "Example.java", "python": "example.py"}[language]
     program.write_text(code.replace("localhost:8650", test.server.endpoints).replace('"orders"', f'"{test.name}"'))

@@ -280,8 +280,7 @@ def a_group_is_a_subscription_with_lag_and_an_explanation(test: SpringTest) -> N
 
 @scenario("standalone", "reference")
 def the_example_of_the_manual_runs(test: SpringTest) -> None:
-    section = (HERE / "../../docs/clients/rocketmq.md").read_text().partition("## Remoting clients")[2]
-    [code] = re.findall("```java\n(.*?)```", section, re.DOTALL)
+    code = (HERE / "../../examples/rocketmq/remoting/Example.java").read_text()
     assert code.count('"localhost:9876"') == 1
     address, program = test.server.name_server, test.application.directory / f"{test.name}.java"
     code = code.replace("localhost:9876", address).replace("public class", "class")
