@@ -28,6 +28,35 @@ BEGINNINGS = {
     "docs/operate/kubernetes-etcd.md": f"start_kubernetes\n{OPERATOR}\n{PRODUCTION}\ncreate_pods demo-etcd-ha",
     "docs/operate/kubernetes-production.md": "start_kubernetes\nAWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
     "docs/operate/upgrade.md": f"start_standalone\nstart_kubernetes\n{QUICK_START}",
+    # A runbook begins with its problem.
+    "docs/runbooks/full-disk.md": r"""start_standalone
+        geminga topic create orders
+        geminga sub create orders old-report --type shared --from earliest
+        seq 1000 | geminga produce orders
+    """,
+    "docs/runbooks/hung-consumer.md": r"""start_standalone
+        geminga topic create jobs
+        geminga sub create jobs workers --type shared --from earliest --lease 1h
+        echo resize | geminga produce jobs
+        workers=http://127.0.0.1:8650/v1/topics/public/default/jobs/subscriptions/workers
+        curl -sX POST "$workers/pull?consumer_name=worker-1&wait_ms=30000"
+    """,
+    "docs/runbooks/lag.md": r"""start_standalone
+        geminga topic create orders
+        geminga sub create orders billing --type shared --from earliest
+        seq 100 | geminga produce orders
+    """,
+    "docs/runbooks/missing-message.md": r"""start_standalone
+        geminga topic create orders
+        geminga sub create orders billing --type shared --from earliest --filter "subject = 'paid'"
+        echo 19.90 | geminga produce orders -k order-4711 --subject payed
+    """,
+    "docs/runbooks/stuck-key.md": r"""start_standalone
+        geminga topic create orders
+        geminga sub create orders billing --type key-shared --from earliest --backoff 10m
+        printf 'broken\nsecond\nthird\n' | geminga produce orders -k customer-7
+        geminga consume orders -s billing -n 1 --then release
+    """,
 }
 
 # Commands that run before a block.
