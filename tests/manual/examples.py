@@ -63,7 +63,7 @@ def run(script: str, executable: Path) -> tuple[bool, str]:
         programs = Path(directory, ".bin")
         programs.mkdir()
         (programs / "geminga").symlink_to(executable)
-        for name in ("charts", "Containerfile"):
+        for name in ("charts", "examples", "Containerfile"):
             Path(directory, name).symlink_to(ROOT / name)
         try:
             status = subprocess.run(
