@@ -212,10 +212,10 @@ groups:
       # Only the broker that balances reports them: the window covers a change of that broker.
       - alert: GemingaSegmentTooHot
         # Fires: For 15 min, one segment alone has overloaded its broker, so that no move evens out the load.
-        # Action: `geminga cluster balance --dry-run` names the segment. [Spread its messages](docs/operate/splitting.md):
+        # Action: `geminga cluster balance --dry-run` names the segment. [Spread its messages](docs/operate/sizing.md#splitting-segments):
         # `geminga topic split TOPIC SEGMENT`, or with Kafka's or Pulsar's partitioner `geminga topic update TOPIC --segments N`. If a
         # Topic resource names `segments`, raise that number instead. A split does not help with
-        # [AMQP publishers, or producers with their own sequence numbers](docs/operate/splitting.md#producers-that-do-not-spread).
+        # [AMQP publishers, or producers with their own sequence numbers](docs/operate/sizing.md#producers-that-do-not-spread).
         expr: max by (geminga_cluster) (max_over_time(geminga_broker_balance_hot_segments{geminga_cluster=~".*"}[5m])) > 0
         for: 15m
         labels: {severity: warning}
@@ -254,7 +254,7 @@ groups:
           runbook: docs/operate/alerts.md#gemingamemoryalarm
 
       - alert: GemingaTenantNearLimit
-        # Fires: For 5 min, a tenant has used over 90 % of its [total](docs/operate/policies.md#tenant-totals) of stored bytes, segments,
+        # Fires: For 5 min, a tenant has used over 90 % of its [total](docs/operate/tenants.md#tenant-totals) of stored bytes, segments,
         # namespaces or connections.
         # Action: `geminga tenant describe` shows its use. Delete what it does not need, shorten its retention, or raise the total with
         # `geminga policy set`.
