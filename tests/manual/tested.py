@@ -44,6 +44,7 @@ ELSEWHERE = {
     Selector("docs/clients/rocketmq.md", "python"): "tests/rocketmq/connecting.py",
     Selector("docs/operate/cluster.md", "sh"): "tests/cluster/readme.rs",
     Selector("docs/operate/mirrors.md", "sh", "geminga mirror"): "tests/kafka/test_mirror_move.py",
+    Selector("docs/operate/sizing.md", "console"): "tests/cli/size.rs",
     Selector("docs/reference/filters.md", "sql"): "broker/records/src/filter/tests.rs",
     Selector("docs/reference/filters.md", "text", "the filter has an error"): "broker/records/src/filter/tests.rs",
     Selector("docs/start.md", "sh"): "tests/cli/readme.rs",
