@@ -65,7 +65,6 @@ BEFORE = {
         "docs/clients/kafka.md", "sh", "echo 'customer-7"
     ): 'kcat() { LD_LIBRARY_PATH=$KCAT/lib "$KCAT/kcat" "$@"; }',
     Selector("docs/clients/schemas.md", "sh", "json='content-type: application/json'\ncurl -X PUT"): "replace_registry",
-    Selector("docs/clients/transactional-messages.md", "sh", "geminga topic half"): 'geminga() { parse "$@"; }',
     Selector("docs/operate/kubernetes.md", "sh", "geminga kube"): "helm get manifest demo -n messaging >cluster.yaml",
     Selector(
         "docs/operate/kubernetes-access.md", "sh", "helm upgrade"

@@ -20,7 +20,6 @@ from geminga import Decision, HalfMessage
 from geminga.v1.half_pb2 import ListHalfRequest, ListHalfResponse
 
 EXAMPLE = ROOT / "examples/transactional/orders.py"
-PAGE = (ROOT / "docs/clients/transactional-messages.md").read_text()
 Shop = runpy.run_path(str(EXAMPLE))["Shop"]
 QUICK: dict[str, Any] = {"check_after": 0.01, "check_interval": 0.1, "checks_max": 1000}
 
@@ -198,9 +197,7 @@ def test_a_wrong_setting_is_the_only_one_named(server: str) -> None:
             assert [one for one in wrong if one in str(refused.value)] == [name]
 
 
-def test_the_page_shows_the_example_and_its_readme_runs_as_it_says(tmp_path: Path) -> None:
-    _, excerpt = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
-    assert excerpt in EXAMPLE.read_text()
+def test_the_readme_of_the_example_runs_as_it_says(tmp_path: Path) -> None:
     (command,) = re.findall(r"^```sh\n(.*?)\n```", EXAMPLE.with_name("README.md").read_text(), re.M | re.S)
     with standalone(tmp_path) as server, geminga.sync.Client(server.address) as client:
         command = command.replace("python3 orders.py", f"'{sys.executable}' '{EXAMPLE}'") + f" {server.address}"

@@ -79,7 +79,6 @@ def examples_of_the_manual(workers: bool) -> list[str]:
     names = ("python", "queues", "requests", "schemas", "transactional-messages")
     pages = [ROOT / f"docs/clients/{name}.md" for name in names]
     pages += [*sorted(ROOT.glob("docs/guides/*.md")), ROOT / "README.md", SDK / "README.md"]
-    # An indented block is an excerpt of a class, which test_half.py checks.
     blocks = re.findall(r"^```python\n(\S.*?)^```", "".join(page.read_text() for page in pages), re.M | re.S)
     examples = [block if "Client(" in block else FRAME + textwrap.indent(block, "    ") for block in blocks]
     return [example for example in examples if ("SIGTERM" in example) == workers]
