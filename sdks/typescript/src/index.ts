@@ -1,5 +1,11 @@
 /**
  * The client of the Geminga messaging platform. Begin with `Client`.
+ *
+ * Errors are a `GemingaError`, with a class for each kind. A consumer's `run` and `for await` go on until its `stop`, and a reader's loop
+ * until its `close`. A pulled message has no `acceptUpTo`, and its `signal` never aborts.
+ *
+ * Tracing needs a propagator and a context manager. In loops and batches, `context.with(message.context, ...)` continues a trace. The SDK
+ * creates no spans. The stubs for `client.call` are in the modules below `geminga/v1` and `geminga/admin/v1`.
  * @module geminga
  */
 export type { Admin, DeadLetterListing, GrowOptions, SplitOptions } from "./admin/admin.js";

@@ -5,6 +5,13 @@ async with geminga.Client("http://127.0.0.1:8650") as client:
     async with client.producer("orders") as producer:
         await producer.send(b"hello", key=b"customer-7")
 ```
+
+Durations are seconds, and points in time (`..._ms`) are milliseconds since the Unix epoch. An error is a `GemingaError`,
+with a subclass for each kind, and in `geminga.reasons` for each reason. Warnings go to the logger `geminga`.
+
+The SDK's streams run on a thread of their own. The `check` of a half producer runs on the loop that opened it, or with
+`geminga.sync` in a thread. A dropped consumer closes once its messages are settled or dropped too. For the `admin`, a
+policy's scope is a full name: a bare one means a tenant. The stubs are in `geminga.v1` and `geminga.admin.v1`.
 """
 
 from . import reasons, serde, sync
