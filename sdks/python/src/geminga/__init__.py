@@ -6,8 +6,9 @@ async with geminga.Client("http://127.0.0.1:8650") as client:
         await producer.send(b"hello", key=b"customer-7")
 ```
 
-Durations are seconds, and points in time (`..._ms`) are milliseconds since the Unix epoch. An error is a `GemingaError`,
-with a subclass for each kind, and in `geminga.reasons` for each reason. Warnings go to the logger `geminga`.
+Durations are seconds, and points in time (`..._ms`) are milliseconds since the Unix epoch. An error is a
+`GemingaError`, with a subclass for each kind, and in `geminga.reasons` for each reason. Warnings go to the logger
+`geminga`.
 
 The SDK's streams run on a thread of their own. The `check` of a half producer runs on the loop that opened it, or with
 `geminga.sync` in a thread. A dropped consumer closes once its messages are settled or dropped too. For the `admin`, a
