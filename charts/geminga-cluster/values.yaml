@@ -26,6 +26,7 @@ operator:
   serviceAccount: geminga-operator
 
 # Certificates come from cert-manager (issuerRef), your own Secrets (brokerSecret, bookieSecret), or else a CA that a Job creates once.
+# That CA is in the Secret NAME-ca, and a daily CronJob renews its certificates. If that Secret is lost, delete the Secrets NAME-*-tls to get a new CA.
 tls:
   # TLS between nodes: prefer (plain text is also accepted) or require. Empty: require if `secure`, else no TLS.
   internal: ""
@@ -99,6 +100,7 @@ etcd:
   production:
     # The volume of each member. It can grow, and stays when the release is uninstalled. To grow it, Helm needs the right to get the storage class.
     # `helm rollback` leaves the claims as large as they are, but a member that you replace afterwards gets that revision's size.
+    # Argo CD cannot sync a new size: commit it, expand the claims yourself, delete the StatefulSet NAME-etcd-ha with --cascade=orphan, and sync again.
     storage:
       # Such as 16Gi.
       size: 16Gi
@@ -149,9 +151,11 @@ etcd:
 # `podTemplate` is merged field by field, and its containers by name. An item of env, volumes, volumeMounts, ports or imagePullSecrets replaces
 # the one with its name, path or port, or is added; envFrom is always added. Any other list replaces the default. A template cannot change the
 # built-in labels, or a broker's or bookie's image, command, GEMINGA_ variables or data volume.
+# Choose nodes with a nodeSelector, because a required node affinity or topologySpreadConstraints would replace the spread over zones.
 brokers: {}
 
-# A HorizontalPodAutoscaler for the brokers, by their CPU use (docs/operate/kubernetes.md). It needs the metrics server.
+# A HorizontalPodAutoscaler for the brokers, by their CPU use. It needs the metrics server,
+# and more than the CPU request of preset=dev. Under GitOps, see `replicas: external` above.
 brokerAutoscaler:
   # Creates it. `brokers.replicas` must not be a number.
   enabled: false
@@ -165,14 +169,17 @@ brokerAutoscaler:
 # Pools of bookies by name, each with fields of BookiePool's spec that override the preset: replicas, zone, storage, resources,
 # config, podTemplate, nodeSelector. The pool NAME becomes RELEASE-NAME.
 # If you raise bookie.drain_grace_ms above 30 seconds, raise terminationGracePeriodSeconds (45) in the pool's podTemplate too.
+# If a reinstall leaves volumes without their pool (PoolMissing), create the pool again with the same storage, and with `replicas: 0` to drain it.
 pools:
   # One pool is enough; one for each zone lets copies be spread over zones. `enabled: false` leaves a pool out. A pool
-  # that is removed from the values is drained (docs/operate/kubernetes-production.md).
+  # that is removed from the values is drained (docs/operate/kubernetes.md).
   main: {}
 
-# Three or more values of the node label topology.kubernetes.io/zone (docs/operate/kubernetes-production.md). Each zone gets a pool of
+# Three or more values of the node label topology.kubernetes.io/zone (docs/operate/kubernetes.md). Each zone gets a pool of
 # bookies instead of `main`, and brokers and etcd are spread over them.
-# From Kubernetes 1.35 on, a broker knows its zone, and catches up from a bookie there.
+# From Kubernetes 1.35 on, a broker knows its zone, and catches up from a bookie there. Any pod can then take GEMINGA_ZONE from that label.
+# To add zones to a running cluster, upgrade with `zones` and pools.main.enabled=true. When the new pools are ready, set pools.main.replicas=0,
+# which drains the old one, and after the drain pools.main.enabled=false. If an etcd member stays Pending, replace it (docs/operate/kubernetes-etcd.md).
 zones: []
 
 # Fields of each pool that `zones` creates, as under `pools`. Absent: the preset's, with one bookie.
@@ -243,7 +250,7 @@ kafka: {}
 # (docs/operate/upgrade.md). 0: the operator holds the level after each change of image.
 featureLevelMax: 0
 
-# Upgrades and node drains: finalizeUpgradeAfterMs, evictUnderReplicated (docs/operate/kubernetes-production.md).
+# Upgrades and node drains: finalizeUpgradeAfterMs, evictUnderReplicated (docs/operate/kubernetes.md).
 # finalizeUpgradeAfterMs is how long an upgrade can be rolled back; absent: a day, 0: the operator holds nothing (docs/operate/upgrade.md).
 # `evictUnderReplicated: true` lets a node drain evict a bookie while copies are missing.
 maintenance: {}
@@ -252,6 +259,11 @@ maintenance: {}
 # Do not use credentialsSecret, whose variables tiering and backups share. To replace it, give each Secret its own endpoint and keys, and make
 # sure that tiering's reaches the bucket with the offloaded data. Then rename the field in both sections at once, and check with
 # `geminga tier verify` and `geminga backup ls`.
+# The Secret has the provider's variables (docs/operate/tiering.md). A change needs no restart, but keep the old key until running uploads have ended.
+# To do without keys, bind a service account to a workload identity, and name it in brokers.podTemplate.spec.serviceAccountName:
+#   EKS: a Pod Identity association, or the annotation eks.amazonaws.com/role-arn. The Secret needs AWS_REGION for a bucket in another region.
+#   GKE: an IAM policy for the account's principal.
+#   AKS: the annotation azure.workload.identity/client-id and the pod label azure.workload.identity/use: "true". The Secret needs AZURE_STORAGE_ACCOUNT_NAME.
 tiering: {}
 
 # Backups of etcd: url, intervalMs, credentialFilesSecret, caConfigMap. Empty: every 5 minutes to the object storage of `tiering`, if there is one.
@@ -260,7 +272,7 @@ backup: {}
 
 # The chart's Jobs and CronJobs.
 jobs:
-  # The metadata and spec of a pod, merged into their pods (docs/operate/kubernetes-production.md). The container for certificates is named certificates.
+  # The metadata and spec of a pod, merged into their pods. The container for certificates is named certificates.
   podTemplate: {}
 
 # The pod of `helm test`.

@@ -71,7 +71,7 @@ nodeSelector: {}
 # Taints that the operator tolerates.
 tolerations: []
 
-# The metadata and spec of a pod, merged into the operator's pods (docs/operate/kubernetes-production.md). The container is named operator.
+# The metadata and spec of a pod, merged into the operator's pods. The container is named operator.
 podTemplate: {}
 
 # Whether pods leave their user and group ids to OpenShift: true, false, or auto (if the API server serves security.openshift.io).

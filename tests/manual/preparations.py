@@ -22,12 +22,11 @@ BEGINNINGS = {
     + example("docs/operate/cluster.md", "sh", "etcd"),
     "docs/operate/kubernetes.md": "start_kubernetes",
     "docs/operate/kubernetes-access.md": f"start_kubernetes\n{OPERATOR}",
-    "docs/operate/kubernetes-applications.md": f"start_standalone\nstart_kubernetes\n{QUICK_START}"
+    "docs/operate/kubernetes-applications.md": f"start_kubernetes\n{QUICK_START}"
     'kubectl create namespace shop\nkubectl create -f "$ECOSYSTEM_CRDS"\n'
     "kubectl wait --for condition=established crd --all",
     "docs/operate/kubernetes-etcd.md": f"start_kubernetes\n{OPERATOR}\n{PRODUCTION}\ncreate_pods demo-etcd-ha",
-    "docs/operate/kubernetes-production.md": "start_kubernetes\nAWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
-    "docs/operate/upgrade.md": f"start_standalone\nstart_kubernetes\n{QUICK_START}",
+    "docs/operate/upgrade.md": f"start_kubernetes\n{QUICK_START}",
     # A runbook begins with its problem.
     "docs/runbooks/full-disk.md": r"""start_standalone
         geminga topic create orders
@@ -65,7 +64,9 @@ BEFORE = {
         "docs/clients/kafka.md", "sh", "echo 'customer-7"
     ): 'kcat() { LD_LIBRARY_PATH=$KCAT/lib "$KCAT/kcat" "$@"; }',
     Selector("docs/clients/schemas.md", "sh", "json='content-type: application/json'\ncurl -X PUT"): "replace_registry",
-    Selector("docs/operate/kubernetes.md", "sh", "geminga kube"): "helm get manifest demo -n messaging >cluster.yaml",
+    Selector("docs/operate/kubernetes.md", "yaml", "preset:"): "replace_kubernetes\n"
+    "AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
+    Selector("docs/operate/kubernetes.md", "sh", "geminga kube status"): f"replace_kubernetes\n{QUICK_START}",
     Selector(
         "docs/operate/kubernetes-access.md", "sh", "helm upgrade"
     ): f"helm uninstall demo -n messaging\n{DEVELOPMENT}",
@@ -84,7 +85,7 @@ USES = {
         "docs/operate/kubernetes-access.md", "yaml", "secure:"
     ): "helm upgrade demo charts/geminga-cluster -n messaging --reset-then-reuse-values -f block",
     Selector("docs/operate/kubernetes-applications.md", "yaml", "ignoreDifferences:"): "explain_pointers block",
-    Selector("docs/operate/kubernetes-production.md", "yaml", "preset:"): "cp block production.yaml",
+    Selector("docs/operate/kubernetes.md", "yaml", "preset:"): "cp block production.yaml",
     Selector("docs/operate/monitoring.md", "yaml", "rule_files:"): "use promtool\n"
     "cp charts/geminga-cluster/monitoring/alerts.yaml .\npromtool check config block",
     Selector("docs/**", "promql"): "check_query block",

@@ -71,6 +71,14 @@ start_kubernetes() {
     }
 }
 
+# An empty API server in place of the running one.
+replace_kubernetes() {
+    # shellcheck disable=SC2046 # the ids of the jobs
+    kill -9 $(jobs -p) && wait
+    rm -r default.etcd
+    start_kubernetes
+}
+
 # create_pods STATEFULSET: its pods and claims, as its controller would create them, and the ConfigMap that they would write.
 create_pods() {
     kubectl -n messaging get statefulset "$1" -o json | python3 -c '
