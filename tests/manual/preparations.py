@@ -27,6 +27,18 @@ BEGINNINGS = {
     "kubectl wait --for condition=established crd --all",
     "docs/operate/kubernetes-etcd.md": f"start_kubernetes\n{OPERATOR}\n{PRODUCTION}\ncreate_pods demo-etcd-ha",
     "docs/operate/upgrade.md": f"start_kubernetes\n{QUICK_START}",
+    "docs/operate/standby.md": r"""
+        export GEMINGA_AUTH_MODE=on GEMINGA_AUTH_ADMIN_TOKEN_FILE=admin.token
+        for host in 127.0.0.1 127.0.0.2; do
+            geminga standalone --data-dir $host --listen $host:8650 --health-listen $host:8651 >$host.log 2>&1 &
+            wait_for geminga health $host:8651
+        done
+        export GEMINGA_TOKEN_FILE=admin.token east=http://127.0.0.1:8650 west=http://127.0.0.2:8650
+        geminga tenant create acme --server $east
+        geminga namespace create acme/shop --server $east
+        geminga topic create acme/shop/orders --server $east
+        echo paid | geminga produce acme/shop/orders --server $east
+    """,
     # A runbook begins with its problem.
     "docs/runbooks/full-disk.md": r"""start_standalone
         geminga topic create orders
