@@ -50,7 +50,7 @@ BEGINNINGS = {
         geminga sub create jobs workers --type shared --from earliest --lease 1h
         echo resize | geminga produce jobs
         workers=http://127.0.0.1:8650/v1/topics/public/default/jobs/subscriptions/workers
-        curl -sX POST "$workers/pull?consumer_name=worker-1&wait_ms=30000"
+        curl -sX POST "$workers/pull?consumer_name=worker-1&wait_ms=30000" >pulled.json
     """,
     "docs/runbooks/lag.md": r"""start_standalone
         geminga topic create orders
@@ -76,8 +76,9 @@ BEFORE = {
         "docs/clients/kafka.md", "sh", "echo 'customer-7"
     ): 'kcat() { LD_LIBRARY_PATH=$KCAT/lib "$KCAT/kcat" "$@"; }',
     Selector("docs/clients/schemas.md", "sh", "json='content-type: application/json'\ncurl -X PUT"): "replace_registry",
-    Selector("docs/operate/kubernetes.md", "yaml", "preset:"): "replace_kubernetes\n"
-    "AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
+    Selector(
+        "docs/operate/kubernetes.md", "sh", "helm install geminga-operator charts/geminga-operator -n geminga-system"
+    ): "replace_kubernetes\ncp examples/production.yaml .\nAWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret",
     Selector("docs/operate/kubernetes.md", "sh", "geminga kube status"): f"replace_kubernetes\n{QUICK_START}",
     Selector(
         "docs/operate/kubernetes-access.md", "sh", "helm upgrade"
@@ -97,7 +98,6 @@ USES = {
         "docs/operate/kubernetes-access.md", "yaml", "secure:"
     ): "helm upgrade demo charts/geminga-cluster -n messaging --reset-then-reuse-values -f block",
     Selector("docs/operate/kubernetes-applications.md", "yaml", "ignoreDifferences:"): "explain_pointers block",
-    Selector("docs/operate/kubernetes.md", "yaml", "preset:"): "cp block production.yaml",
     Selector("docs/operate/monitoring.md", "yaml", "rule_files:"): "use promtool\n"
     "cp charts/geminga-cluster/monitoring/alerts.yaml .\npromtool check config block",
     Selector("docs/**", "promql"): "check_query block",
