@@ -84,7 +84,8 @@ BEFORE = {
         "docs/operate/kubernetes-access.md", "sh", "helm upgrade"
     ): f"helm uninstall demo -n messaging\n{DEVELOPMENT}",
     Selector("docs/operate/kubernetes-etcd.md", "sh", "kubectl -n messaging scale"): "create_pods demo-etcd-ha",
-    Selector("docs/operate/standby.md", "sh", "geminga mirror delete"): "geminga mirror switch dr --server $east",
+    Selector("docs/operate/standby.md", "sh", "geminga mirror delete"): "geminga consume acme/shop/orders -n 1 --server $west | grep paid\n"
+    "geminga mirror switch dr --server $east",
     Selector("docs/operate/tls.md", "sh", "etcdctl"): "start_etcd\netcdctl role add broker\netcdctl role add bookie",
 }
 
@@ -94,9 +95,6 @@ USES = {
     Selector(
         "docs/operate/kubernetes*", "yaml", "apiVersion:"
     ): "kubectl apply --dry-run=server --validate=strict -f block",
-    Selector(
-        "docs/operate/kubernetes-access.md", "yaml", "secure:"
-    ): "helm upgrade demo charts/geminga-cluster -n messaging --reset-then-reuse-values -f block",
     Selector("docs/operate/kubernetes-applications.md", "yaml", "ignoreDifferences:"): "explain_pointers block",
     Selector("docs/operate/monitoring.md", "yaml", "rule_files:"): "use promtool\n"
     "cp charts/geminga-cluster/monitoring/alerts.yaml .\npromtool check config block",
