@@ -274,7 +274,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "amqp.message_bytes",
         Broker,
         "5242880",
-        "Maximum size of an AMQP message's body; at most 16 MiB. Upgrade SDKs older than 0.4.0 before you raise it above 10 MiB",
+        "Maximum size of an AMQP message's body; at most 16 MiB",
     ),
     setting(
         "amqp.spill_dir",
