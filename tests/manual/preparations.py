@@ -84,8 +84,9 @@ BEFORE = {
         "docs/operate/kubernetes-access.md", "sh", "helm upgrade"
     ): f"helm uninstall demo -n messaging\n{DEVELOPMENT}",
     Selector("docs/operate/kubernetes-etcd.md", "sh", "kubectl -n messaging scale"): "create_pods demo-etcd-ha",
-    Selector("docs/operate/standby.md", "sh", "geminga mirror delete"): "geminga consume acme/shop/orders -n 1 --server $west | grep paid\n"
-    "geminga mirror switch dr --server $east",
+    Selector(
+        "docs/operate/standby.md", "sh", "geminga mirror delete"
+    ): "geminga consume acme/shop/orders -n 1 --server $west | grep paid\ngeminga mirror switch dr --server $east",
     Selector("docs/operate/tls.md", "sh", "etcdctl"): "start_etcd\netcdctl role add broker\netcdctl role add bookie",
 }
 
