@@ -4,7 +4,10 @@ use bytes::Bytes;
 use geminga_amqp::codec::ConfirmSelect;
 use geminga_proto::{
     reason::Reason,
-    v1::{OpenConsume, PullRequest, ReadFrom, SubscriptionSettings, SubscriptionType, read_from},
+    v1::{
+        ExplainRequest, OpenConsume, PullRequest, ReadFrom, SubscriptionSettings, SubscriptionType,
+        read_from,
+    },
 };
 use geminga_pulsar::codec::{Kind, pb::subscribe::Sharing};
 use object_store::path::Path;
@@ -155,6 +158,26 @@ async fn a_queue_is_counted_and_declared_while_its_first_message_cannot_be_read(
     assert_eq!(wire.counts(1, "q").await, Ok((3, 1)));
 }
 
+#[tokio::test]
+async fn a_get_at_a_missing_object_fails_and_never_says_that_the_queue_is_empty() {
+    let mut scene = Scene::with_queue().await;
+    let object = scene.lose("first").await;
+    let mut wire = amqp::client::Wire::to(scene.cluster.broker()).await;
+    // The first one meets the failed read, and the others the pause after it.
+    for _ in 0..3 {
+        let answer = wire.get(1, "q").await;
+        assert!(answer.is_err(), "{answer:?}");
+        wire = amqp::client::Wire::to(scene.cluster.broker()).await;
+    }
+
+    scene.bucket.put_back(object).await;
+    eventually("the message is read", async || {
+        let answer = amqp::client::Wire::to(scene.cluster.broker()).await.get(1, "q").await;
+        answer.inspect(|got| assert!(got.starts_with("1:first"), "{got:?}")).is_ok()
+    })
+    .await;
+}
+
 /// A topic with the [`values`] from a native producer.
 async fn with_native_messages() -> Scene {
     let scene = Scene::with_topic().await;
@@ -173,6 +196,14 @@ async fn a_native_consumer_that_holds_a_message_keeps_its_stream_at_a_missing_ob
     assert_eq!(consumer.delivery().await, [0]);
     scene.until_a_read_fails_again().await;
     consumer.round_trip().await;
+    let client = scene.cluster.client().await;
+    eventually("explain has the reason and the way out", async || {
+        let request =
+            ExplainRequest { topic: TOPIC.into(), subscription: "s".into(), segment: Some(0) };
+        let answer = client.subscriber().explain(request).await.expect("explained").into_inner();
+        answer.segments[0].summary.contains("to skip the damage, seek to offset 2")
+    })
+    .await;
 
     scene.bucket.put_back(object).await;
     assert_eq!(consumer.deliveries(2).await, [1, 2]);

@@ -351,6 +351,11 @@ impl<S: ConsumerStream> Consumers<S> {
         self.takes.values().map(due).min()
     }
 
+    /// The consumers whose `Take` is not answered yet.
+    pub(super) fn takers(&self) -> Vec<u64> {
+        self.takes.keys().copied().collect()
+    }
+
     /// Answers each `Take` that has its message, will get none, or may not wait, given its arrival. Returns whether any has ended.
     pub(super) fn answer_takes(
         &mut self,

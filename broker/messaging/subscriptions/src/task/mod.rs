@@ -216,6 +216,8 @@ pub(super) struct DispatcherTask {
     /// Limits the segments whose scheduled messages are retried at once.
     retry_turns: Option<Arc<tokio::sync::Semaphore>>,
     reads_again: RetryTimer,
+    /// The reason why a message cannot be read, until that read is repeated.
+    unreadable: Option<Refusal>,
     records_again: RetryTimer,
     /// The earliest time of the next check of the cursor.
     cursor_due: Instant,
@@ -347,6 +349,7 @@ impl DispatcherTask {
             retry_turns: None,
             inbox,
             reads_again: RetryTimer::default(),
+            unreadable: None,
             records_again: RetryTimer::default(),
             cursor_due: began + CURSOR_EVERY,
             idle_since: None,
@@ -477,6 +480,7 @@ impl DispatcherTask {
 
     fn retry_if_due(&mut self) {
         if self.reads_again.take_due(self.now) {
+            self.unreadable = None;
             self.dispatcher.reads_mut().on_retry();
         }
         if self.records_again.take_due(self.now) {

@@ -78,7 +78,24 @@ impl DispatcherTask {
         take.into_iter().chain(self.counts.first().map(|count| count.0)).min()
     }
 
+    /// A `Take` that finds nothing because a message cannot be read gets that reason, since the queue is not empty.
+    fn refuse_takes_of_unreadable(&mut self) {
+        let Some(why) = self.unreadable.clone() else { return };
+        if self.dispatcher.progress().expects_more()
+            || self.dispatcher.backlog().length().messages == 0
+        {
+            return;
+        }
+        for consumer in self.members.takers() {
+            if self.dispatcher.consumers().has_credit(consumer) {
+                self.lose(consumer);
+                self.finish(consumer, Err(why.clone()));
+            }
+        }
+    }
+
     pub(super) fn answer_waiters(&mut self) {
+        self.refuse_takes_of_unreadable();
         let now = self.now;
         let (is_held, held_max) =
             (self.dispatcher.progress().waits_for_rate(), self.held_take_max());

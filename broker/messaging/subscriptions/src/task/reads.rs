@@ -319,6 +319,7 @@ impl DispatcherTask {
         self.shared.core.metrics.refuse(refusal.reason);
         if matches!(refusal.reason, Reason::ReadDamaged | Reason::NewerVersion) {
             self.report_unreadable(&refusal);
+            self.unreadable = Some(refusal);
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ mod partial;
 mod positions;
 mod unacked;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use geminga_core::Refusal;
 use geminga_inspect::AnnouncedClient;
@@ -45,6 +45,9 @@ use crate::{
     incoming::Held,
     router::Inbox,
 };
+
+/// The time between a reader's attempts at a message that cannot be read.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reason why a consumer ends.
 enum Ending {
@@ -249,7 +252,9 @@ impl Consumer {
             return Ok(());
         }
         self.stream.close();
-        sleep_until(self.stream.opened_at + REOPEN_PAUSE).await;
+        let is_unreadable = self.unreadable_at == Some(self.delivered_below);
+        let pause = if is_unreadable { UNREADABLE_PAUSE } else { REOPEN_PAUSE };
+        sleep_until(self.stream.opened_at + pause).await;
         let reader = Some(at(Place::Offset(self.delivered_below)));
         let again = OpenConsume { reader, ..self.again.clone() };
         let (stream, _) = client.retrying(|| open::open_stream(&client, &again)).await?;

@@ -56,7 +56,10 @@ impl DispatcherTask {
                 "consumers hold as many messages as their prefetch windows and the limits allow"
             }
             HeldBy::SlowConnection => "no consumer reads what it was sent",
-            HeldBy::Read => "it is being read, or no copy of it can be read now",
+            HeldBy::Read => match &self.unreadable {
+                Some(why) => &format!("it cannot be read: {why}"),
+                None => "it is being read, or no copy of it can be read now",
+            },
             HeldBy::Grace if who.is_empty() => "its consumer may come back",
             HeldBy::Grace => &format!("its consumer {who:?} may come back"),
             HeldBy::HolesLimit => {
@@ -94,6 +97,7 @@ impl DispatcherTask {
             HeldBy::SlowConnection => {
                 "Check the consumers' processes and network; `geminga client ls` has their addresses.".to_owned()
             }
+            HeldBy::Read if self.unreadable.is_some() => String::new(),
             HeldBy::Read => "If this lasts, look for a bookie that is down with `geminga doctor`, and for errors of the object store with `geminga tier status`.".to_owned(),
             HeldBy::DeadLetter => {
                 "If this lasts, see the broker's log for the dead-letter topic's refusal.".to_owned()
