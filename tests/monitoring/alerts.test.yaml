@@ -1006,6 +1006,30 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: every round of the collector fails
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_collection_failures_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0+0.5x80
+    alert_rule_test:
+      - alertname: GemingaStagingDeletionFailing
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, geminga_cluster: a}
+            exp_annotations:
+              summary: "a: staging objects cannot be deleted"
+              runbook: docs/operate/alerts.md#gemingastagingdeletionfailing
+
+  - name: one round of the collector fails
+    interval: 1m
+    input_series:
+      - series: geminga_diskless_collection_failures_total{geminga_cluster="a", geminga_role="broker", instance="broker-0"}
+        values: 0 1x80
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="GemingaStagingDeletionFailing", alertstate="firing"}[1d])
+        eval_time: 80m
+        exp_samples: []
+
   - name: a pin is two hours old
     interval: 1m
     input_series:

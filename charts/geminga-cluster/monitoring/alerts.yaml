@@ -586,6 +586,19 @@ groups:
             {{ $labels.geminga_cluster }}: payloads of diskless topics cannot be read
           runbook: docs/operate/alerts.md#gemingastagedpayloadsunreadable
 
+      - alert: GemingaStagingDeletionFailing
+        # Fires: For an hour, the deletion of [staging objects](docs/operate/diskless.md#when-objects-are-deleted) has kept failing.
+        # That costs storage, and loses nothing.
+        # Action: Look for `failed to delete staging objects` in the brokers' logs, which has the cause. Brokers must be allowed to list
+        # and delete in the bucket.
+        expr: sum by (geminga_cluster) (increase(geminga_diskless_collection_failures_total{geminga_cluster=~".*"}[10m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.geminga_cluster }}: staging objects cannot be deleted
+          runbook: docs/operate/alerts.md#gemingastagingdeletionfailing
+
       - alert: GemingaStagingObjectsHeld
         # Fires: For 15 min, a ledger has kept [staging objects](docs/operate/diskless.md#when-objects-are-deleted) for more than an hour.
         # That costs storage, and loses nothing.
