@@ -39,7 +39,6 @@ const (
 	KeeperKind_KEEPER_KIND_HALF_MESSAGES    KeeperKind = 9
 	KeeperKind_KEEPER_KIND_OFFLOADED_COPY   KeeperKind = 10
 	KeeperKind_KEEPER_KIND_PENDING_DELETION KeeperKind = 11
-	KeeperKind_KEEPER_KIND_STAGED           KeeperKind = 12 // closed ledgers of a diskless topic that have not left the bookies yet
 )
 
 // Enum value maps for KeeperKind.
@@ -57,7 +56,6 @@ var (
 		9:  "KEEPER_KIND_HALF_MESSAGES",
 		10: "KEEPER_KIND_OFFLOADED_COPY",
 		11: "KEEPER_KIND_PENDING_DELETION",
-		12: "KEEPER_KIND_STAGED",
 	}
 	KeeperKind_value = map[string]int32{
 		"KEEPER_KIND_UNSPECIFIED":      0,
@@ -72,7 +70,6 @@ var (
 		"KEEPER_KIND_HALF_MESSAGES":    9,
 		"KEEPER_KIND_OFFLOADED_COPY":   10,
 		"KEEPER_KIND_PENDING_DELETION": 11,
-		"KEEPER_KIND_STAGED":           12,
 	}
 )
 
@@ -450,7 +447,7 @@ const file_geminga_admin_v1_disk_usage_proto_rawDesc = "" +
 	"\fsubscription\x18\x02 \x01(\tR\fsubscription\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06advice\x18\x04 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\x05 \x01(\tR\acommand*\x89\x03\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand*\xf1\x02\n" +
 	"\n" +
 	"KeeperKind\x12\x1b\n" +
 	"\x17KEEPER_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -465,8 +462,7 @@ const file_geminga_admin_v1_disk_usage_proto_rawDesc = "" +
 	"\x19KEEPER_KIND_HALF_MESSAGES\x10\t\x12\x1e\n" +
 	"\x1aKEEPER_KIND_OFFLOADED_COPY\x10\n" +
 	"\x12 \n" +
-	"\x1cKEEPER_KIND_PENDING_DELETION\x10\v\x12\x16\n" +
-	"\x12KEEPER_KIND_STAGED\x10\fb\x06proto3"
+	"\x1cKEEPER_KIND_PENDING_DELETION\x10\vb\x06proto3"
 
 var (
 	file_geminga_admin_v1_disk_usage_proto_rawDescOnce sync.Once

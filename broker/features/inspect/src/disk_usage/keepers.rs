@@ -55,12 +55,12 @@ impl Log<'_> {
         let view = list.compacted.iter().chain(&list.compacting).map(Listed::bookie_bytes).sum();
         // A closed ledger with references leaves the bookies whatever the policy says (DL7).
         let is_staged = |row: &&Listed| row.state == ListedState::Closed && row.staged_bytes() > 0;
-        let staged = list.data.iter().filter(is_staged).map(|row| row.counts.bytes).sum();
+        let staged: u64 = list.data.iter().filter(is_staged).map(|row| row.counts.bytes).sum();
         let copies =
             list.data.iter().filter(|row| row.stage() == Some(Stage::Uploaded) && !is_staged(row));
-        keepers.push(keeper(KeeperKind::Staged, staged));
+        let copies: u64 = copies.map(Listed::bookie_bytes).sum();
         keepers.push(keeper(KeeperKind::CompactedView, view));
-        keepers.push(keeper(KeeperKind::OffloadedCopy, copies.map(Listed::bookie_bytes).sum()));
+        keepers.push(keeper(KeeperKind::OffloadedCopy, staged + copies));
         keepers.extend(self.cursors.map(|_| keeper(KeeperKind::PendingDeletion, rest)));
         keepers.retain(|one| one.bytes > 0);
         if self.cursors.is_none() {
@@ -148,12 +148,8 @@ pub(super) fn advise(keeper: &mut Keeper, topic: &str) {
             format!("geminga topic half ls {topic}"),
         ),
         KeeperKind::OffloadedCopy => (
-            "These messages are in object storage, and also on bookies until delete_lag_ms has passed. Set or shorten that policy.",
+            "These messages are in object storage, and also on bookies until delete_lag_ms has passed. Set or shorten that policy. A diskless topic's ledgers leave within minutes whatever it says: if they stay, run `geminga doctor`.",
             policies,
-        ),
-        KeeperKind::Staged => (
-            "These messages stay in staging objects until their ledger is offloaded and has left the bookies, which takes minutes. If it takes longer, see the last error, and run `geminga doctor`.",
-            format!("geminga tier status {topic}"),
         ),
         KeeperKind::PendingDeletion => (
             "Nothing needs these messages. They are deleted with the rest of their ledger, after it has closed.",
@@ -185,17 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn the_delete_lag_keeps_only_an_uploaded_ledger_without_references() {
-        for (references, kind) in [(0, OffloadedCopy), (1, Staged)] {
+    fn a_closed_ledger_with_references_counts_as_a_copy_before_its_upload_too() {
+        for (references, expected) in [(0, &[NoRetention][..]), (1, &[NoRetention, OffloadedCopy])]
+        {
             let mut list = List::empty();
             list.open(list::Log::Data, LedgerId(1)).expect("capacity");
             let staged = list::Staged { bytes: references * 500, references };
             list.close(LedgerId(1), Counts { records: 1, bytes: 600, staged, ..Counts::default() });
-            let (stage, objects) = (Stage::Uploaded, Vec::new().into());
-            list.data[0].offload = Some(list::Offload { stage, uuid: [0; 16], at_ms: 0, objects });
             let log = Log { list: &list, policy: None, cursors: Some(&[]), unstable_from: None };
             let kinds = Vec::from_iter(log.usage(0).keepers.iter().map(Keeper::kind));
-            assert_eq!(kinds, [NoRetention, kind]);
+            assert_eq!(kinds, expected);
         }
     }
 

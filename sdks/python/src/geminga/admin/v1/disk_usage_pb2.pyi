@@ -21,7 +21,6 @@ class KeeperKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     KEEPER_KIND_HALF_MESSAGES: _ClassVar[KeeperKind]
     KEEPER_KIND_OFFLOADED_COPY: _ClassVar[KeeperKind]
     KEEPER_KIND_PENDING_DELETION: _ClassVar[KeeperKind]
-    KEEPER_KIND_STAGED: _ClassVar[KeeperKind]
 KEEPER_KIND_UNSPECIFIED: KeeperKind
 KEEPER_KIND_SUBSCRIPTION: KeeperKind
 KEEPER_KIND_DEAD_LETTERS: KeeperKind
@@ -34,7 +33,6 @@ KEEPER_KIND_COMPACTED_VIEW: KeeperKind
 KEEPER_KIND_HALF_MESSAGES: KeeperKind
 KEEPER_KIND_OFFLOADED_COPY: KeeperKind
 KEEPER_KIND_PENDING_DELETION: KeeperKind
-KEEPER_KIND_STAGED: KeeperKind
 
 class ListDiskUsageRequest(_message.Message):
     __slots__ = ("scope", "contains", "skip", "page_size", "by_object_bytes")
