@@ -88,7 +88,7 @@ async fn after_a_staging_object_is_lost_a_seek_and_a_retention_free_the_objects_
         assert!(found.contains(expected), "no {expected} in {found}");
     }
     let usage = server.ok(&words("du public/default/orders"));
-    assert!(usage.contains("offloaded copy ("), "{usage}");
+    assert!(usage.contains("offloaded-copy ("), "{usage}");
 
     reads("consume orders -s billing -n 1", "before");
     server.ok(&words("sub seek orders billing --to 2"));
